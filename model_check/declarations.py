@@ -155,7 +155,9 @@ _GATE = (
         "The gate's model has no outage of the store, during which a start that was held back could pass as upkeep.",
         actions="END_UPKEEP",
     ),
-    Irrelevant("The proof lets any job begin early or late.", "LOCK_PAUSE FAILED_THIS_ROUND AWAITS_DEPENDENTS"),
+    Irrelevant(
+        "The proof lets any job begin early or late.", "LOCK_PAUSE FAILED_THIS_ROUND AWAITS_DEPENDENTS AWAITS_OWNER"
+    ),
     Irrelevant("They only inform operators.", "END_WAIT NOTE_REASON REPORT_WAIT"),
 )
 

@@ -44,8 +44,8 @@ class LeaseExtension:
     def include(self, peers: Iterable[str], grace_s: float) -> None:
         """Record the peers of a lock request before it is sent: it may take effect even without an answer."""
         self._grace_s = min(self._grace_s, grace_s or inf)
-        if self.needed:
-            self.needed = self.needed.union(peers)
+        listed = frozenset(peers)
+        self.needed = self.needed | listed if self.needed and listed else frozenset()  # any clock times an empty list
 
     def make_request(self, now_s: float) -> AskPeers:
         """Return the open request for the peers that are missing, or a new one for all."""

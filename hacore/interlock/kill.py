@@ -21,7 +21,8 @@ class KillOrder(Struct, frozen=True):
     deadline_s: float
     missing_peers: tuple[str, ...]
     """The peers that have not agreed to extend the lease."""
-    has_documents: bool
+    is_verifiable: bool
+    """False if the node's services are unknown, or if a command of an earlier process could still start one."""
     is_shutting_down: bool
     is_marked: bool = False
     have_stops_failed: bool = False
@@ -38,9 +39,9 @@ class FinalKill:
     def kill_services(self, order: KillOrder) -> RequestGenerator[None]:
         """Kill the services, find out whether the node must be reset all the same, and report the result."""
         yield from self._find_reset_reasons(order)
-        if order.has_documents:
+        if order.is_verifiable:
             self.is_nothing_left = yield from ask(KillServices(order.jobs, order.deadline_s))
-        else:  # the services of this node are unknown, so their end cannot be verified
+        else:
             self.is_nothing_left = False
         if self.is_nothing_left:  # until the kill, a worker could still start a service that mounts shared storage
             yield from self._find_reset_reasons(order)

@@ -173,8 +173,8 @@ class NodeInterlock(StateMachine):
             for sid in self.ownership.list_at_risk()
             if sid not in listed
         ]
-        has_documents = order.has_documents and self.ownership.has_read
-        yield from self.kill.kill_services(replace(order, jobs=(*order.jobs, *unlisted), has_documents=has_documents))
+        is_verifiable = order.is_verifiable and self.ownership.has_read and self._has_predecessor_ended
+        yield from self.kill.kill_services(replace(order, jobs=(*order.jobs, *unlisted), is_verifiable=is_verifiable))
 
     # ---------------------------------------------------------------------------------------------------- the lock
 

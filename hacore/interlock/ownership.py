@@ -75,12 +75,18 @@ class Ownership:
     def may_start(self, sid: str) -> bool:
         return self._is_dormant or sid in self._startable
 
-    def get_record(self, sid: str) -> OwnerRecord:
-        return self._owners.services.get(sid, records.ABSENT)
+    def find_other_owner(self, sid: str) -> str:
+        """Return the other node on which the service may run; "" if the records name none."""
+        record = self._owners.services.get(sid, records.ABSENT)
+        return record.target if record.node == self._node else record.node
 
     def find_unverified(self) -> set[str]:
         """Return the services whose records name this node, unless their end is verified."""
         return {sid for sid, stay in self._stays.items() if not stay.has_ended}
+
+    def find_offered(self) -> set[str]:
+        """Return those of them that may have moved to a target."""
+        return {sid for sid, stay in self._stays.items() if stay.open_moves and not stay.has_ended}
 
     def list_at_risk(self) -> list[str]:
         """Return the services that must end before this node's lock does."""
@@ -123,7 +129,8 @@ class Ownership:
         if self._is_current:
             self._guarded = {sid for sid, record in own.items() if record.state == "guarded"}
         elif not self._is_dormant:
-            self._guarded.update(self._list_own())
+            arriving = (sid for sid, record in self._owners.services.items() if record.target == self._node)
+            self._guarded.update(self._list_own(), arriving)
 
     def _find_stay(self, sid: str, record: OwnerRecord) -> Stay:
         if (stay := self._stays.get(sid)) and stay.since == record.since:
@@ -196,11 +203,16 @@ class Ownership:
     # ---------------------------------------------------------------------------------------- permits and receipts
 
     def make_permit(self, job: Job, *, can_verify: bool) -> Permit:
-        """Return the permit for a job, which allows no more than the job needs."""
+        """Return the permit for a job, which allows no more than the job needs.
+
+        ``can_verify``: no command of an earlier process is left, and no kill has destroyed any evidence.
+        """
         self._last_number += 1
         sid = job.sid
         may_start = job.wants_running and self.may_start(sid)
-        may_move = job.state == "migrate" and (self._is_dormant or self._movable.get(sid) == job.target)
+        may_move = job.state == "migrate" and (
+            self._is_dormant or (can_verify and self._movable.get(sid) == job.target)
+        )
         stay = self._stays.get(sid)
         if stay and (may_start or may_move):
             stay.first_number = self._last_number
@@ -221,7 +233,7 @@ class Ownership:
             self._planned = None
             if receipt.move == "unused":
                 stay.open_moves.remove(receipt.number)
-            elif is_latest:  # the service was still here, so no earlier attempt has moved it
+            elif is_latest:  # the service still runs here, so no earlier attempt has moved it
                 stay.open_moves.clear()
         if is_latest:
             self._note_end(stay, has_ended=receipt.has_ended)

@@ -41,6 +41,9 @@ class Permits:
         finally:
             self._starting.remove(sid)
 
+    def is_starting(self, sid: str) -> bool:
+        return sid in self._starting
+
     def is_valid(self, permit: Permit) -> bool:
         return self._valid.get(permit.sid) == permit
 
@@ -48,7 +51,7 @@ class Permits:
         """Revoke the permit, and return whether no start of its service is in progress or can still begin."""
         if self.is_valid(permit):
             self._valid.pop(permit.sid, None)
-        return permit.sid not in self._valid and permit.sid not in self._starting
+        return permit.sid not in self._valid and not self.is_starting(permit.sid)
 
 
 class PermitUse:
@@ -62,7 +65,9 @@ class PermitUse:
         self.move: MoveResult = "unused"
 
     def may_move(self, target: str) -> bool:
-        return target == self.permit.target != "" and self.permits.is_valid(self.permit)
+        """Whether the service may move. A start that is in progress could bring it back here afterwards."""
+        is_for_target = target == self.permit.target != ""
+        return is_for_target and self.permits.is_valid(self.permit) and not self.permits.is_starting(self.permit.sid)
 
     def make_receipt(self, *, has_ended: bool) -> Receipt:
         return Receipt(self.permit.sid, self.permit.number, has_ended, self.move)

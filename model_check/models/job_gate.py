@@ -67,6 +67,7 @@ def _build_semantics(c: Context) -> TableSemantics:
             protocol.MAY_START: _may_start(c),
             protocol.UNANSWERED: c.due_job.isin("start", "stop"),
             protocol.CHECK_DUE: unknown_if(_may_start(c)),
+            protocol.AWAITS_OWNER: UNKNOWN,
             protocol.LOCK_PAUSE: UNKNOWN,
             protocol.FAILED_THIS_ROUND: UNKNOWN,
             protocol.AWAITS_DEPENDENTS: unknown_if(c.due_job == "stop"),

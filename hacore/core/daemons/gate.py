@@ -36,6 +36,8 @@ class GateTurn(Struct):
     round_start_s: float
     purpose: Purpose
     due_job: Job | None
+    other_owner: str | None = None
+    """None if the interlock permits a start. Otherwise the node on which the service may run, or ""."""
     is_check_due: bool = False
     """See the fact CHECK_DUE."""
     row: Row | None = None
@@ -158,6 +160,12 @@ class GateTurn(Struct):
                 return JobWait(Reason(code, other, text))
         return None
 
+    def find_other_owner(self) -> JobWait | None:
+        if self.other_owner is None:
+            return None
+        text = "it has not released the service" if self.other_owner else "the store has not confirmed its start"
+        return JobWait(Reason(Cause.AWAITS_OWNER, self.other_owner, text))
+
     def find_failing_check(self) -> JobWait | None:
         name = self.checks.find_failing(self.service.sid)
         return JobWait(Reason(Cause.AWAITS_CHECK, name, "this check does not pass")) if name else None
@@ -199,6 +207,7 @@ _OBSTACLES: dict[Fact, Callable[[GateTurn], JobWait | None]] = {
     protocol.STOP_PAUSE: GateTurn.find_stop_pause,
     protocol.AWAITS_SEARCH: GateTurn.find_search,
     protocol.AWAITS_EARLIER: GateTurn.find_earlier_service,
+    protocol.AWAITS_OWNER: GateTurn.find_other_owner,
     protocol.CHECKS_FAILING: GateTurn.find_failing_check,
     protocol.AWAITS_CHECKS: GateTurn.find_pending_check,
     protocol.CRASH_PAUSE: GateTurn.find_crash_pause,

@@ -33,6 +33,8 @@ class JobQueue:
         self.node_checks = NodeChecks(timing)
         self.gate = Gate((tables or {}).get(GATE.name, GATE))
         self.stops = ShutdownStops(services)
+        self.other_owners: Mapping[str, str] = {}
+        """For the services that must not start here yet: the node on which each may run, or ""."""
         self._held: list[GateTurn] = []
         """The turns of the last selection whose jobs are held."""
         self.waiting: list[Job] = []
@@ -145,6 +147,7 @@ class JobQueue:
             if service.job and service.state == "working":
                 continue
             turn = GateTurn(service, record, duties, self.node_checks, now_s, round_start_s, purpose, None)
+            turn.other_owner = self.other_owners.get(sid)
             if not service.job:
                 add_due_job(turn)
                 if turn.due_job is None and service.state == "settled":

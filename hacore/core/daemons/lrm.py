@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Mapping
+from itertools import filterfalse
 from math import inf
 from typing import ClassVar
 
@@ -249,7 +250,10 @@ class Lrm(Daemon):
             return  # the next write must be that of the lock
         yield from self.end_searches.run(self.duties, self.services, self.now_s)
         wishes = make_wishes(self.duties, self.services, is_closing=is_closing)
-        is_confirmed = yield from self.interlock.ownership.follow(wishes)
+        ownership = self.interlock.ownership
+        is_confirmed = yield from ownership.follow(wishes)
+        unowned = filterfalse(ownership.may_start, self.duties.wanted_services)
+        self.jobs.other_owners = {sid: ownership.find_other_owner(sid) for sid in unowned}
         if not is_confirmed and (self._holds_lock() or self.is_shutting_down):
             self.quorate = False
 
@@ -345,7 +349,7 @@ class Lrm(Daemon):
         due_s = self.now_s if self._has_work_left() else min(self.round.retry_s, self.round.next_check_s)
         # A service moves only when other nodes have answered the failure of a check.
         wake_on = (*sleep.wake_on, CHECKS_REPORT.prefix, UPDATE) if self.jobs.node_checks.checks else sleep.wake_on
-        if not all(map(self.interlock.ownership.may_start, self.duties.wanted_services)):
+        if self.jobs.other_owners:
             wake_on = (*wake_on, OWNERS)
         # Each publication costs all nodes a round, so a batch is published when its newest job has ended.
         batch = self.jobs.list_running_batch(self.now_s)
@@ -634,7 +638,7 @@ class Lrm(Daemon):
             self.duties.list_reset_reasons(self.jobs.stops.stopped),
             self.deadline.at_s,
             self.lease.extension.missing,
-            has_documents=self._has_documents,
+            is_verifiable=self._has_documents,
             is_shutting_down=self.is_shutting_down,
             is_marked=self.duties.is_fence_requested(),
             have_stops_failed=self.is_shutting_down and self.jobs.stops.have_failed(self.duties),

@@ -44,7 +44,10 @@ class EndSearches:
             self._pending.difference_update((yield from self._interlock.check_ends(jobs)))
 
     def _select(self, duties: NodeDuties, services: LocalServices, now_s: float) -> list[Job]:
-        unwanted = self._interlock.ownership.find_unverified() - duties.active_services
+        ownership = self._interlock.ownership
+        unwanted = ownership.find_unverified() - duties.active_services
+        # After a move with an unknown result, a restart must wait until the record has been to the target and back.
+        unwanted |= ownership.find_offered() & duties.monitored_services
         self._began_s = {sid: self._began_s.get(sid, -inf) for sid in unwanted}
         due = [
             sid

@@ -12,7 +12,7 @@ from hacore.core.operations.host import ServerPorts, ServiceHost
 from hacore.core.operations.searches import is_found
 from hacore.core.operations.service import Service
 from hacore.core.operations.write_barrier import pass_full_barrier, pass_restart_barrier
-from hacore.core.protocol.job_requests import Job, Receipt
+from hacore.core.protocol.job_requests import Job, MoveResult, Receipt
 from hacore.interlock.permits import PermitUse
 
 
@@ -37,19 +37,26 @@ def move_away(service: Service, target: str) -> bool:
     use = service.permit
     if service.is_group or not isinstance(driver := host.get_driver(sid), Migratable):
         return False
+    if host.unflushed.has(sid):
+        raise MoveFailedError("an earlier instance may have left writes", sid)
     if host.started.has(sid) and not use.may_move(target):
         raise MoveFailedError(f"this node has no permit to move it to {target}", sid)
     use.move = "open"
     try:
         has_moved = driver.migrate(sid, service.config, target)
     except MoveFailedError:
-        use.move = "failed"
+        use.move = _judge_failure(service)
         raise
     if has_moved:
         host.started.remove(sid)
     else:
-        use.move = "failed"
+        use.move = _judge_failure(service)
     return has_moved
+
+
+def _judge_failure(service: Service) -> MoveResult:
+    """A move also fails if an earlier attempt has succeeded."""
+    return "failed" if all(seen.state == "running" for seen in service.observe()) else "unused"
 
 
 def make_receipt(host: ServiceHost, job: Job, use: PermitUse) -> Receipt | None:

@@ -119,7 +119,8 @@ class Permit(Immutable, omit_defaults=True):
 
 
 MoveResult: TypeAlias = Literal["unused", "failed", "open"]
-"""``open``: the service has moved, or may have."""
+"""``unused``: this job has not moved the service. ``failed``: nor has any other, because the service still runs here.
+``open``: it has moved, or may have."""
 
 
 class Receipt(Immutable):

@@ -84,6 +84,8 @@ class Cause(StrEnum):
     """The subject, another service, must stop first."""
     AWAITS_TARGET = "awaits_target"
     """The subject, the target of a live move, does not guard its services yet."""
+    AWAITS_OWNER = "awaits_owner"
+    """The subject, another node, still has the service's owner record."""
 
     @classmethod
     def _missing_(cls, _value: object) -> Cause:

@@ -51,6 +51,7 @@ CRASH_PAUSE = read_fact(
 )
 RETRY_PAUSE = read_fact("RETRY_PAUSE", "The pause after failed attempts, here or on other nodes, still lasts.")
 AWAITS_DEPENDENTS = read_fact("AWAITS_DEPENDENTS", "The job is a planned stop, and a dependent service stops first.")
+AWAITS_OWNER = read_fact("AWAITS_OWNER", "The interlock would give no permit to start the service.")
 AWAITS_TARGET = read_fact("AWAITS_TARGET", "The job is a live move, and the target's LRM does not guard its node yet.")
 
 NOTE_REASON = local_action("NOTE_REASON", "Remember the obstacle of this row as the reason why the job waits.")
@@ -108,6 +109,7 @@ GATE = Table(
         state_row(
             "gate.due.next_round", FAILED_THIS_ROUND, "blocked", ends_round=True, why="even if the timing has no pauses"
         ),
+        state_row("gate.due.not_owned", MAY_START & AWAITS_OWNER, "delayed", NOTE_REASON),
         state_row("gate.due.failing_check", MAY_START & CHECKS_FAILING, "delayed", NOTE_REASON),
         state_row("gate.due.crashed", MAY_START & CRASH_PAUSE, "delayed", NOTE_REASON),
         state_row("gate.due.failed", RETRY_PAUSE, "delayed", NOTE_REASON),
