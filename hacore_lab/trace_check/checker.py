@@ -12,6 +12,7 @@ from hacore.node.trace.format import WATCHDOG_DIGEST
 from hacore.node.trace.tables_digest import TABLES_DIGEST
 from hacore_lab.trace_check.conformance import check_steps
 from hacore_lab.trace_check.needless_resets import find_needless_resets
+from hacore_lab.trace_check.permit_check import check_permits
 from hacore_lab.trace_check.reader import TraceError, TraceProblem, Traces, merge_traces, read_traces
 from hacore_lab.trace_check.replay import replay
 from hacore_lab.trace_check.trace_safety import check_leases, check_safety
@@ -55,7 +56,7 @@ def find_problems(traces: Traces) -> Iterator[TraceProblem]:
     """Yield all problems of traces that are already read."""
     yield from traces.malformed
     for run in traces.process_runs:
-        yield from chain(check_steps(run), replay(run), check_leases(run))
+        yield from chain(check_steps(run), replay(run), check_leases(run), check_permits(run))
     order = merge_traces(traces)
     yield from order.problems
     if not order.problems:  # otherwise the order of the lines is not known

@@ -4,6 +4,9 @@ Each recorded row must exist, begin in the current state, be the first row of th
 recorded facts, and lead to the recorded state. If a fact depends on what was read, there must be a read since the last
 row. The row's effect must follow, and no other. A master's decisions must be a chain of rows from the documents that it
 read to those that it writes.
+
+The tables of the interlock record no rows. So one effect belongs to no row: after a read, an LRM may write the owner
+records, and nothing else.
 """
 
 from __future__ import annotations
@@ -13,7 +16,16 @@ from fnmatch import fnmatch
 from math import inf
 from typing import Any
 
-from hacore.core.documents.document_keys import ADMITTED, COMMANDS, FORMAT_KEY, RESOURCES, STATUS, lrm_key, machine_key
+from hacore.core.documents.document_keys import (
+    ADMITTED,
+    COMMANDS,
+    FORMAT_KEY,
+    OWNERS,
+    RESOURCES,
+    STATUS,
+    lrm_key,
+    machine_key,
+)
 from hacore.core.documents.power_cuts import power_cut_key
 from hacore.core.documents.progress import mark_key, progress_key
 from hacore.core.documents.validation import valid_value
@@ -140,7 +152,7 @@ class ClientTracker(LineChecker):
             self.message = {}
 
 
-MASTER_DOCUMENTS = frozenset({STATUS, ADMITTED, RESOURCES, COMMANDS})
+MASTER_DOCUMENTS = frozenset({STATUS, ADMITTED, RESOURCES, COMMANDS, OWNERS})
 """The documents that a master writes, except the locks that it releases."""
 NEVER_MIGRATED = (LOCK_PREFIX, heartbeat_key(""), lrm_key(""), machine_key(""), expiry_key(""))
 """The prefixes of the documents that are evidence about a node, so that a migration must not write them."""
@@ -157,6 +169,8 @@ def _may_write(action: str, line: Line) -> bool:
         patterns = ("defects/*", mark_key("*"), power_cut_key("*"))
         are_reports = all(any(fnmatch(key, pattern) for pattern in patterns) for key in others)
         return are_reports and heartbeat_key(node) in writes
+    if OWNERS in writes and not line["checks"].keys() >= {OWNERS, RESOURCES}:
+        return False
     if action == "WRITE_CHANGES" and FORMAT_KEY in line["checks"]:  # only the steps of a migration depend on that
         return all(key in line["checks"] and not key.startswith(NEVER_MIGRATED) for key in writes)
     if action == "WRITE_CHANGES":
@@ -306,7 +320,9 @@ class TableChecker(_RowChecker):
         # Drivers emit events, and files are rotated, at any time. Between two spawns, the LRM reads the clock.
         if line.row or line.request not in {"", "Clock"}:
             self.may_spawn_more = line.request == "Spawn" and line["job"]["state"] != "migrate"
-        if line.request in EFFECT_REQUESTS:
+        if line.daemon == "lrm" and OWNERS in line.writes:
+            self._check_owners_write(line)
+        elif line.request in EFFECT_REQUESTS:
             if not (self.may_lack_lines or (is_in_batch and self.may_spawn_more) or self._is_unguarded_stop(line)):
                 self._check_effect(line)
             self.may_lack_lines = False
@@ -317,6 +333,14 @@ class TableChecker(_RowChecker):
             self._follow_heartbeat(line)
         if line.row:
             self._check_row(line)
+
+    def _check_owners_write(self, line: Line) -> None:
+        if not self.has_read:
+            self._fail("the owner records are written, but nothing was read since the last row", self.last_row_line)
+        if others := sorted(line.writes.keys() - {OWNERS}):
+            self._fail(f"the owner records must not be written together with {', '.join(others)}")
+        if unchecked := sorted({OWNERS, RESOURCES, agent_lock_key(line.node)} - line["checks"].keys()):
+            self._fail(f"the owner records are written without a condition on {', '.join(unchecked)}")
 
     def _follow_heartbeat(self, line: Line) -> None:
         heartbeat = line.answer("Snapshot")["documents"].get(heartbeat_key(line.node), {})

@@ -10,7 +10,7 @@ import msgspec
 
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.description_requests import ServiceFacts
-from hacore.core.protocol.job_requests import Notice, Outcome
+from hacore.core.protocol.job_requests import Notice, Outcome, Receipt
 from hacore.core.protocol.lease_requests import LeaseMessage
 from hacore.core.protocol.power_requests import PowerOnOutcome, PowerOutcome, PowerReport
 from hacore.core.protocol.store_requests import Committed, Conflict, Snapshot, Unavailable, Votes
@@ -45,6 +45,7 @@ def as_recorded(value: object) -> Any:
 
 
 _ANSWER_TYPES: dict[str, Any] = {
+    "CheckEnds": tuple[Receipt, ...],
     "CollectAgreements": tuple[LeaseMessage, ...],
     "CollectLeaseRequests": tuple[LeaseMessage, ...],
     "CollectPowerOnOutcomes": tuple[PowerOnOutcome, ...],

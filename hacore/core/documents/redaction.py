@@ -98,7 +98,7 @@ def hide_request(request: R) -> R:
 
 
 def _hide_jobs(value: object) -> object:
-    if isinstance(value, tuple) and value and isinstance(value[0], Job):
+    if isinstance(value, tuple) and value and isinstance(value[0], Job | tuple):
         return tuple([_hide_jobs(item) for item in value])
     if isinstance(value, Job):
         # Jobs and documents must be hidden alike, because a replay makes the jobs from the hidden documents.

@@ -100,6 +100,18 @@ TRUE_CONFIRMATION = PropertyDeclaration(
 TRUE_POWER_OFF = PropertyDeclaration(
     "TruePowerOff", "A machine is verified to be off only if all its outlets were off at the same moment."
 )
+PERMIT_NEEDS_RECORD = PropertyDeclaration(
+    "PermitNeedsRecord",
+    "A node permits a start or a move only after the store has confirmed a guarded owner record that allows it.",
+)
+RUNS_WHERE_RECORDED = PropertyDeclaration(
+    "RunsWhereRecorded",
+    "Once the owner records count, a service that hacore has started or moved runs only on a node that its record "
+    "names, and under an armed watchdog if the record is guarded there.",
+)
+NEVER_REFUSED = PropertyDeclaration(
+    "NeverRefused", "A daemon that follows its table makes no request that the interlock refuses."
+)
 ONE_LOCK_OWNER = PropertyDeclaration(
     "OneLockOwner", "A node's lock is written only by the process that its token belongs to."
 )

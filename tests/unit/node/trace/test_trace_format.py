@@ -18,6 +18,7 @@ from hacore.core.protocol.job_requests import (
     HangNotice,
     Job,
     Outcome,
+    Permit,
     ProgressNotice,
 )
 from hacore.core.protocol.requests import JSON, Request
@@ -82,7 +83,12 @@ def test_malformed_delta_is_not_applied(delta: JSON) -> None:
 CONFIG = {"command": "s3cret"}
 JOB = Job("1", "proc:a", "started", CONFIG, timeout_s=0.0, here=False, checks={"": CONFIG})
 OUTCOME = Outcome("1", "proc:a", "success", busy=Busy("backup"), holder="node2")
-FIELD_VALUES = {"Job": JOB, "tuple[Job, ...]": (JOB,), "Mapping[str, JSON]": CONFIG}
+FIELD_VALUES = {
+    "Job": JOB,
+    "tuple[Job, ...]": (JOB,),
+    "tuple[tuple[Job, Permit], ...]": ((JOB, Permit("proc:a", 1)),),
+    "Mapping[str, JSON]": CONFIG,
+}
 REQUESTS: list[Any] = [
     kind
     for kind in Request.__subclasses__()
@@ -94,6 +100,7 @@ REQUESTS_WITH_JOBS = [kind for kind in REQUESTS if any("Job" in text for text in
 
 @pytest.mark.parametrize("kind", [CollectOutcomes, *REQUESTS_WITH_JOBS])
 def test_lines_lack_secrets_and_defaults(kind: Any) -> None:
+    assert {text for text in kind.__annotations__.values() if "Job" in text} <= FIELD_VALUES.keys()
     request = kind(*map(FIELD_VALUES.get, kind.__annotations__.values()))
     answer = (OUTCOME,) if "Outcome" in str(kind.__orig_bases__) else None
     line = as_recorded(request_line(hide_request(request), answer))
