@@ -4,7 +4,7 @@
 .NOTPARALLEL:
 MAKEFLAGS += --no-print-directory
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants table-edits faults test lint types test-quick test-models test-safety test-membership test-changed test-failover test-basic test-all part-code part-protocol part-processes part-daemons part-timed part-machines part-engines part-sites part-kernels search coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed comparison soak diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants slips table-edits faults test lint types test-quick test-models test-safety test-membership test-changed test-failover test-basic test-all part-code part-protocol part-processes part-daemons part-timed part-machines part-engines part-sites part-kernels search coverage test-deploy test-guides test-engines test-packages test-etcd test-vm sites deb benchmark benchmark-speed comparison soak diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -47,6 +47,9 @@ mutants: setup
 
 code-mutants: setup
 	@PYTHONHASHSEED=0 $(BIN)/python -m tools.mutation $(MODULES)
+
+slips: setup
+	@PYTHONHASHSEED=0 $(BIN)/python -m tools.mutation.slips $(OPTIONS)
 
 table-edits: setup
 	@$(BIN)/python -m tools.table_edits $(EDITS)

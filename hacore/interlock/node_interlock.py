@@ -54,9 +54,14 @@ class NodeInterlock(StateMachine):
         return self.state == "guarding"
 
     @property
+    def is_clear(self) -> bool:
+        """Whether nothing here needs the watchdog, so that the lock may be freed."""
+        return self.state == "clear"
+
+    @property
     def may_close(self) -> bool:
         """Whether a request to close the watchdog would be allowed."""
-        return self.state == "clear" or self.ownership.is_nothing_at_risk
+        return self.is_clear or self.ownership.is_nothing_at_risk
 
     # ------------------------------------------------------------------------------------------------ the watchdog
 
@@ -199,7 +204,7 @@ class NodeInterlock(StateMachine):
     def release_lock(self, checks: Mapping[str, int]) -> RequestGenerator[bool]:
         """Free the lock. Returns whether the store has confirmed that."""
         basis = self.lease.lock
-        request = LockRequest(lock_table.RELEASE_ASKED, self._node, basis, 0.0, is_clear=self.state == "clear")
+        request = LockRequest(lock_table.RELEASE_ASKED, self._node, basis, 0.0, is_clear=self.is_clear)
         if (lock := request.decide(self._lock_table)) is None:
             yield from self._report_refusal(request.asked)
             return False

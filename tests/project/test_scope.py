@@ -20,7 +20,7 @@ SCOPE = {
     "options": 334,
     "settings of a service": 14,
     "settings of the cluster, with its timing": 20,
-    "codes": 129,
+    "codes": 130,
     "methods that a driver must have": 6,
     "methods of all drivers": 26,
 }

@@ -246,6 +246,10 @@ EXAMPLES = {
     WarningCode.STOPPED_FOR_REBOOT: in_state("stopped", nodes=NODE1_LOST, status={"booting_nodes": ["node1"]}),
     WarningCode.SERVICE_FROZEN: in_state("freeze"),
     WarningCode.WAITS_FOR_NODE: in_state("new", nodes=NODE1_LOST),
+    WarningCode.WAITS_FOR_OWNER: in_state(
+        "started",
+        answer={"wait": dump(JobWait(Reason(Cause.AWAITS_OWNER, "node2", "it has not released the service")))},
+    ),
     WarningCode.MAY_RUN_ELSEWHERE: in_state("new", {"presence/node2": {"2": "running"}}),
     WarningCode.WAITS_FOR_SERVICE: in_state("started", make_rule("start-order", after=["proc:db"])),
     WarningCode.WAITS_FOR_OPERATION: in_state("request_stop", config={"state": "stopped"}, report=BACKUP),

@@ -9,9 +9,11 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.stop_findings import check_stops
 from hacore.admin.explain.vocabulary import find_node_state
 from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord
+from hacore.core.documents.names import join_names
 from hacore.core.errors import OperationFailedError
 from hacore.core.findings.codes import WarningCode
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
+from hacore.interlock.records import read_owners
 
 
 def _wait_for_services(view: ClusterView, is_pending: Callable[[ServiceRecord], object]) -> Obstacles:
@@ -55,6 +57,8 @@ def release_services(node: str, view: ClusterView) -> Obstacles:
     """Wait until no service waits for the node to be switched off, or to be fenced."""
     yield from _wait_for_services(view, lambda record: record.state in {"new", "freeze"} and record.node == node)
     yield from fence_node(node, view)
+    if owned := read_owners(view.snapshot).select(node):
+        yield f"{node} still owns {join_names(owned)}"
 
 
 def use_timing(view: ClusterView) -> Obstacles:

@@ -51,6 +51,7 @@ from hacore.core.manager.queries import choose_move_target, find_move_rejection
 from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.interlock.locks import MANAGER_LOCK_KEY, agent_lock_key
+from hacore.interlock.records import read_owners
 from hacore.linux.clock import now_s, time_of_day_s
 
 if TYPE_CHECKING:
@@ -353,6 +354,7 @@ class Controller(StoreConnection):
         outcome = f"{node} counts as off, so its services can run elsewhere."
         is_needed = any(node in {record.node, record.target} for record in before.manager.services.values())
         is_needed = is_needed or node in before.manager.left_running or before.manager.get_power_state(node) == "off"
+        is_needed = is_needed or bool(read_owners(before.snapshot).select(node))
         goal = partial(cluster_goals.release_services, node)
         return self._queue(ConfirmOff(node, revision), goal, outcome=outcome, is_needed=is_needed)
 

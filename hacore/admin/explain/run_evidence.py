@@ -132,6 +132,11 @@ class EvidenceView(DocumentView, frozen=True):
         """Whether the service is in a crash loop, even if it runs at this moment."""
         return sid in self.manager.crash_loops and self.manager.crash_loops[sid].is_looping
 
+    def find_other_owner(self, sid: str) -> str:
+        """Return the node for whose owner record the start of the service waits; "" if there is none."""
+        wait = self.get_wait(sid)
+        return wait.reason.subject if wait and wait.reason.code is Cause.AWAITS_OWNER else ""
+
     def get_wait(self, sid: str) -> JobWait | None:
         """Return why the service's node holds its next job back; None without a current report of that."""
         record = self.manager.services.get(sid)

@@ -251,4 +251,4 @@ def _judge_started(view: ClusterView, sid: str, service: ServiceStatus) -> Servi
 def _has_reason_to_wait(view: ClusterView, sid: str) -> bool:
     service = view.services[sid]
     reasons = service.start_order, service.shortage, service.node_check, service.replica_wait, service.busy
-    return any(reasons) or sid in view.manager.dependent_stops
+    return any(reasons) or bool(view.find_other_owner(sid)) or sid in view.manager.dependent_stops

@@ -214,7 +214,7 @@ def check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Findings
     is_kept_down = service.state == "started" and busy and busy.is_paused
     is_request_open = service.outcome is None or service.restart == "requested" or is_kept_down
     left_alone = f"{sid} is left alone on {service.node}"
-    if elsewhere := list(_check_other_nodes(sid, service, failure)):
+    if elsewhere := [*_check_other_nodes(sid, service, failure), *_check_owner(view, sid, service.node)]:
         yield from elsewhere
     elif busy and not busy.is_in_progress:
         yield WarningCode.SERVICE_LOCKED(
@@ -250,6 +250,21 @@ def check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Findings
         yield WarningCode.RESTART_NEEDED(
             sid, f"{sid} still runs with its old configuration", f"run `hacore restart {sid}`"
         )
+
+
+def _check_owner(view: ClusterView, sid: str, node: str) -> Findings:
+    """Yield why the interlock permits no start."""
+    if not (owner := view.find_other_owner(sid)):
+        return
+    problem = f"{sid} is not started on {node}"
+    if _is_unavailable(view, owner):
+        machine = Source.MACHINE.identify(owner)
+        cause = f"it may still run on {owner}"
+        yield WarningCode.WAITS_FOR_OWNER(sid, problem, _advise_repair(owner), cause, about=owner, caused_by=machine)
+    else:
+        remedy = f"if it runs on {owner}, stop it there; otherwise run `hacore doctor` there"
+        cause = f"{owner} has not verified that it has ended there"
+        yield WarningCode.WAITS_FOR_OWNER(sid, problem, remedy, cause, outlook=f"{sid} starts after that")
 
 
 def _describe_wait(sid: str, node: str, wait: JobWait) -> Finding:

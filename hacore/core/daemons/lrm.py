@@ -463,7 +463,9 @@ class Lrm(Daemon):
         protocol.ROUND_LATE: lambda lrm: lrm._is_round_late(),
         protocol.RELEASABLE: lambda lrm: lrm.duties.is_idle(),
         protocol.NOTHING_GUARDED: lambda lrm: (
-            lrm.duties.has_nothing_guarded() and not lrm.services.running and not lrm.services.has_news
+            lrm.duties.has_nothing_guarded()
+            and not (lrm.services.running or lrm.services.has_news)
+            and lrm.interlock.is_clear
         ),
         MAINTENANCE_REQUESTED: lambda lrm: lrm.node in lrm.duties.status.maintenance,
         protocol.DISARM_REQUESTED: lambda lrm: lrm.duties.status.is_disarming(),

@@ -327,6 +327,8 @@ class WarningCode(StrEnum):
     """The service is [frozen](troubleshoot.md#a-service-is-frozen) until hacore has restarted on its node."""
     WAITS_FOR_NODE = "waits_for_node", "service", "obstacle", Traits(states=("waiting",), is_blocking=True)
     """The node of a new service is offline, or cannot run services."""
+    WAITS_FOR_OWNER = "waits_for_owner", "service", "obstacle", Traits(states=("waiting",))
+    """It is not started, because its [owner record](troubleshoot.md#a-service-waits) still names another node."""
     MAY_RUN_ELSEWHERE = "may_run_elsewhere", "service", "obstacle"
     """A new service is not started until the other nodes report its absence."""
     WAITS_FOR_SERVICE = "waits_for_service", "service", "obstacle", Traits(states=("waiting",))

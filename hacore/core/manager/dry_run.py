@@ -61,6 +61,7 @@ from hacore.core.manager.standbys import Prospect, Readiness, Standby
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.interlock.locks import FENCING_OWNER, agent_lock_key
+from hacore.interlock.records import read_owners
 
 MAX_DECISIONS = 200
 """Per round. Beyond that, the simulation is stopped."""
@@ -518,6 +519,11 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
         raise RefusedError(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")
     if agent_lock_of(snapshot, node).owner or state in HEALTHY_NODE_STATES:
         raise RefusedError(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")
+    if owned := read_owners(snapshot).select(node):  # after its removal, nothing could free these records
+        raise RefusedError(
+            f"{', '.join(sorted(owned))} may still run on {node}; start hacore there, or switch the machine off and "
+            f"run `hacore node fence {node} --already-off`"
+        )
     rules = rules_of(snapshot)
     node_names = node_names_of(snapshot)
     others = set(node_names) - {node}

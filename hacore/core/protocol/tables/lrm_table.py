@@ -93,8 +93,8 @@ RELEASABLE = read_fact(
 )
 NOTHING_GUARDED = read_fact(
     "NOTHING_GUARDED",
-    "No worker runs, all outcomes are published, and every record whose node or target is this node is as for "
-    "RELEASABLE, or new and unanswered.",
+    "The interlock guards nothing, no worker runs, all outcomes are published, and every record whose node or target "
+    "is this node is as for RELEASABLE, or new and unanswered.",
 )
 DISARM_REQUESTED = read_fact("DISARM_REQUESTED", "The manager status holds a disarm request.")
 POLICY_FREEZE = read_fact(
