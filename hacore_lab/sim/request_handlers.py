@@ -207,6 +207,8 @@ class RequestHandler(PeerNetwork, Replicas):
 
     def _emit_event(self, process: SimProcess, request: EmitEvent) -> None:
         self.log_event(process.actor, request.event, request.fields)
+        if request.event == "interlock_refused":
+            self.checker.on_refusal(process, request.fields["request"])
 
     def spawn(self, lrm: SimProcess, job: Job, permit: Permit) -> None:
         """Start a worker of an LRM."""
@@ -657,7 +659,7 @@ class RequestHandler(PeerNetwork, Replicas):
         if is_running:
             target = self.nodes[request.target]
             target.running.add(request.sid)
-            self.checker.on_service_running(target, request.sid)
+            self.checker.on_service_started(target, request.sid)
 
     def _migrate(self, process: SimProcess, request: Migrate) -> object:
         target = self.nodes[request.target]

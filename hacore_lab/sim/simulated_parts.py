@@ -132,7 +132,7 @@ class SimulatedSupervision(Supervision):
             self._sim.log(self._lrm, f"STOPS {sid}" if was_running else f"STARTS {sid}")
         if task.kind == "start" and sid in node.running:
             node.copies.discard(sid)  # it is the legitimate instance now
-            self._sim.checker.on_service_running(node, sid)
+            self._sim.checker.on_service_started(node, sid)
 
     def _wake_worker(self, sid: str) -> None:
         for worker in self._node.workers:

@@ -15,6 +15,8 @@ Details that the names do not express:
   kill or a failed call to the store; or if the multiplexer has opened the hardware and not yet saved its client.
   Faults of the network, the store or a CRM never do by themselves, unless a service needs a reset instead of a kill.
 - NoLateWrite: checked when the service starts on another node.
+- RunsWhereRecorded: the target of a live move needs no watchdog while the record still names the source. An instance
+  is exempt once it has been left to operators and its record is forgotten, or once the store has lost writes.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from hacore.core.daemons.local_service import is_retried
-from hacore.core.documents.document_keys import STATUS
+from hacore.core.documents.document_keys import OWNERS, RESOURCES, STATUS
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.job_requests import Job, Outcome, Purpose
 from hacore.core.protocol.properties import (
@@ -33,12 +35,14 @@ from hacore.core.protocol.properties import (
     CALM,
     CONVERGES,
     FENCE_BEFORE_RECOVER,
+    NEVER_REFUSED,
     NO_LATE_WRITE,
     NO_NEEDLESS_RESET,
     NO_OUTDATED_PROMOTION,
     NO_SPLIT_BRAIN,
     ONE_MASTER,
     ONLY_COPIES_STOPPED,
+    RUNS_WHERE_RECORDED,
     SERVICES_GUARDED,
     SINGLE_OWNER,
     STOP_EXCLUDES_WORKERS,
@@ -88,6 +92,8 @@ class SafetyChecker:
         self._cut_nodes = set[str]()
         """Those that had power when a device was asked to cut it, since their last power-on."""
         self._powered_on_s: dict[str, float] = {}
+        self._started = defaultdict[Node, set[str]](set)
+        """The services that hacore has started on each node, or moved there, and that still ran at the last commit."""
 
     def fail(self, broken: PropertyDeclaration, text: str) -> None:
         if broken not in self.disabled_properties:
@@ -138,6 +144,39 @@ class SafetyChecker:
                     self.fail(SINGLE_OWNER, f"{sid} on {node.name} uses the device of {user} on {other.name}")
         self.check_guarded()
 
+    def on_service_started(self, node: Node, sid: str) -> None:
+        """Observe that hacore itself has started the service on the node, or has moved it there."""
+        self.on_service_running(node, sid)
+        self._started[node].add(sid)
+        self._check_owner_record(node, sid)
+
+    def _check_owner_records(self) -> None:
+        for node, sids in self._started.items():
+            for sid in sorted(sids & node.running):
+                self._check_owner_record(node, sid)
+
+    def _check_owner_record(self, node: Node, sid: str) -> None:
+        match self.sim.store[OWNERS].value:
+            case {"awaited": [], "services": dict(records)}:
+                record = records.get(sid)
+            case _:
+                return
+        if record is None and self._is_unmanaged(sid):
+            self._started[node].discard(sid)
+        elif record is None or node.name not in {record.get("node"), record.get("target")}:
+            self.fail(RUNS_WHERE_RECORDED, f"{sid} runs on {node.name}, but its owner record is {record}")
+        elif record["state"] == "guarded" and record["node"] == node.name and not node.armed:
+            self.fail(RUNS_WHERE_RECORDED, f"{sid} has a guarded owner record on {node.name}, which is not guarded")
+
+    def _is_unmanaged(self, sid: str) -> bool:
+        match self.sim.store.get(RESOURCES):
+            case dict(resources) if isinstance(resources.get(sid), dict):
+                return bool(resources[sid].get("state") == "ignored")
+        return True
+
+    def on_refusal(self, daemon: SimProcess, request: str) -> None:
+        self.fail(NEVER_REFUSED, f"the interlock of {daemon} refuses {request}")
+
     def on_service_action(self, node: Node, sid: str, action: str) -> None:
         if not node.armed:
             self.fail(ACTIONS_GUARDED, f"{sid}: {action} on {node.name}, which is not guarded")
@@ -172,6 +211,7 @@ class SafetyChecker:
     def on_watchdog_closed(self, node: Node) -> None:
         """Observe that the node's watchdog is closed."""
         self.check_guarded()
+        self._check_owner_records()
 
     def check_guarded(self) -> None:
         for node in self.nodes.values():
@@ -190,6 +230,10 @@ class SafetyChecker:
             if process and token and (lock.get("owner") != process.node.name or lock.get("token") != token.token):
                 self.fail(ONE_MASTER, f"{process} writes as master with token {token.token}, the lock is {lock}")
             self.check_guarded()
+        for host, sids in self._started.items():
+            sids.intersection_update(host.running)
+        if OWNERS in writes:
+            self._check_owner_records()
         if process and process.kind == "crm" and MANAGER_LOCK_KEY in writes:
             written = writes[MANAGER_LOCK_KEY]
             if self._masters.setdefault(written["token"], process) is not process and written["owner"]:
@@ -199,6 +243,7 @@ class SafetyChecker:
         """Allow the tokens of the lost writes to be taken again, and the lost power-ons to be repeated."""
         self._masters.clear()
         self._powered_on_s.clear()
+        self._started.clear()
 
     def on_worker_spawned(self, lrm: SimProcess, job: Job) -> None:
         state = self.read_records().get(job.sid, {}).get("state")

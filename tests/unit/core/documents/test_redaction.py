@@ -11,7 +11,7 @@ from hacore.core.documents.document_keys import MEMBERS, RESOURCES, RULES, SETTI
 from hacore.core.documents.redaction import DocumentHider, hide_document, hide_request, mask_secrets
 from hacore.core.documents.secret_detector import is_secret
 from hacore.core.documents.validation import find_invalid_parts
-from hacore.core.protocol.job_requests import FindServices, Job, Spawn
+from hacore.core.protocol.job_requests import FindServices, Job, Permit, Spawn
 from hacore.core.protocol.requests import JSON, Request
 from hacore.core.protocol.store_requests import Document, Snapshot, Transact
 from hacore.core.protocol.worker_requests import Migrate, Probe, Start, Stop
@@ -103,7 +103,7 @@ JOB = Job("1", "proc:db", "started", CONFIG)
     "request_",
     [
         Transact({}, {RESOURCES: {"proc:db": SERVICE}}),
-        Spawn(JOB),
+        Spawn(JOB, Permit(JOB.sid, 1)),
         FindServices((JOB,)),
         Probe("proc:db", CONFIG),
         Start("proc:db", CONFIG),
