@@ -6,17 +6,20 @@ that a checker finds those violations, or that a row of those tables is needed.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from unittest.mock import patch
 
+from hacore.core.daemons import crm, lrm
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import Job, Permit
 from hacore.core.protocol.notation import state_row
+from hacore.core.protocol.requests import RequestGenerator
 from hacore.core.protocol.table import ALWAYS, Action, Fact, Row, Table
-from hacore.interlock import lease_table, lock_table, records
+from hacore.interlock import lease_table, lock_table
 from hacore.interlock.master_interlock import MasterInterlock
 from hacore.interlock.node_interlock import NodeInterlock
+from hacore.interlock.owner_table import OWNER
 from hacore.interlock.ownership import Ownership
 
 
@@ -51,25 +54,47 @@ _LOCK = _grant_all(
         lock_table.UNFENCING_ASKED: lock_table.WRITE_UNFENCED,
     },
 )
+_TABLES = {_LEASE.name: _LEASE, _LOCK.name: _LOCK}
 
 
-def _replace_tables(init: Callable[..., None]) -> Callable[..., None]:
-    def init_permissive(interlock: object, node: str, timing: Timing, _: object = None) -> None:
-        init(interlock, node, timing, {_LEASE.name: _LEASE, _LOCK.name: _LOCK})
+class _UnrecordedOwnership(Ownership):
+    """Permits each job everything."""
 
-    return init_permissive
+    @property
+    def _is_dormant(self) -> bool:
+        return True
+
+    def make_permit(self, job: Job, *, can_verify: bool) -> Permit:
+        return Permit(job.sid, 0, may_start=True, target=job.target)
 
 
-def _permit_all(_: Ownership, job: Job, **__: object) -> Permit:
-    return Permit(job.sid, 0, may_start=True, target=job.target)
+class _PermissiveNodeInterlock(NodeInterlock):
+    def __init__(self, node: str, timing: Timing, _: object) -> None:
+        super().__init__(node, timing, _TABLES)
+        self.ownership = _UnrecordedOwnership(node, OWNER)
+        self._has_predecessor_ended = True
+
+    @property
+    def is_clear(self) -> bool:
+        return True
+
+    def end_orphans(self) -> RequestGenerator[None]:
+        return self.kill.end_orphans()
+
+
+class _PermissiveMasterInterlock(MasterInterlock):
+    def __init__(self, node: str, timing: Timing, _: object) -> None:
+        super().__init__(node, timing, _TABLES)
+
+    def find_record_change(self) -> None:
+        return None
 
 
 @contextmanager
 def without_interlock() -> Iterator[None]:
-    """Within this context, the interlocks of new daemons grant each request, and keep no owner records."""
-    with ExitStack() as patches:
-        for interlock in (NodeInterlock, MasterInterlock):
-            patches.enter_context(patch.object(interlock, "__init__", _replace_tables(interlock.__init__)))
-        patches.enter_context(patch.object(records, "has_records", lambda _: False))
-        patches.enter_context(patch.object(Ownership, "make_permit", _permit_all))
+    """Give each daemon that is created within this context an interlock that grants all, and keeps no owner records."""
+    with (
+        patch.object(lrm, "NodeInterlock", _PermissiveNodeInterlock),
+        patch.object(crm, "MasterInterlock", _PermissiveMasterInterlock),
+    ):
         yield

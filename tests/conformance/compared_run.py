@@ -7,7 +7,8 @@ from random import Random
 from typing import Any
 
 from hacore.core.daemons.lrm import Lrm
-from hacore.core.protocol.job_requests import Job
+from hacore.core.documents.document_keys import OWNERS
+from hacore.core.protocol.job_requests import Job, Permit
 from hacore.core.protocol.requests import Request, RequestGenerator
 from hacore.core.protocol.round_requests import Sleep
 from hacore.core.protocol.store_requests import Committed, Conflict, Transact
@@ -109,10 +110,10 @@ class Monitors:
     def on_node_off(self, node: Node, reason: str) -> None:
         """Do nothing: the model's memory of a daemon is cleared when the next one starts."""
 
-    def _spawn_monitored(self, lrm: SimProcess, job: Job) -> None:
+    def _spawn_monitored(self, lrm: SimProcess, job: Job, permit: Permit) -> None:
         if lrm not in self._parts:
             self._parts[lrm] = PartMonitors(self.run, lrm)
-        self._spawn(lrm, job)
+        self._spawn(lrm, job, permit)
         self.on_daemon_started(lrm.node.workers[-1])
 
     def _commit_monitored(
@@ -123,7 +124,8 @@ class Monitors:
         if isinstance(answer, Committed):
             self.run.written_s[answer.revision] = self.run.sim.unskipped_s
             after = self.run.read_store()
-        if monitor := self.by_process.get(process):
+        is_only_for_records = process and process.kind == "lrm" and request.writes.keys() == {OWNERS}
+        if not is_only_for_records and (monitor := self.by_process.get(process)):  # the model has no owner records
             monitor.on_transaction(request, before, after)
         return answer
 

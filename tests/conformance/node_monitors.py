@@ -198,7 +198,7 @@ class LrmMonitor(Monitor):
     def _map_peers(self, step: Step) -> Values:
         """Return the peers and the grace period that the LRM has selected for its request. The model allows any."""
         if step.payload is None:
-            step.payload = self.machine.lease._peers, self.machine.lease._selection.grace_s
+            step.payload = self.machine.peers, self.machine.peer_selection.grace_s
         peers, grace_s = step.payload
         return {"joined": {(m,): is_listed(m, peers) for m in self.run.sim.nodes}, **place((), grace_due=grace_s > 0)}
 

@@ -12,7 +12,6 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.job_queue import JobQueue
 from hacore.core.daemons.lrm import Lrm, Publication
-from hacore.core.daemons.node_watch import NodeWatch
 from hacore.core.daemons.power_switching import PowerOffs
 from hacore.core.daemons.takeover import confirm_others_off
 from hacore.core.daemons.worker import Worker
@@ -24,7 +23,9 @@ from hacore.core.supervision.part_machine import PartMachine
 from hacore.interlock.expiry import ChangeTracker
 from hacore.interlock.extension import LeaseExtension
 from hacore.interlock.lease import Lease
+from hacore.interlock.master_interlock import MasterInterlock
 from hacore.interlock.multiplexer import WatchdogMux
+from hacore.interlock.node_interlock import NodeInterlock
 from tests.conformance import scenarios
 from tests.conformance.compared_run import compare_run
 from tests.conformance.comparison import Comparison, DisagreementError
@@ -58,8 +59,8 @@ BUGS = {
         scenarios.answer_earlier_power_off,
     ),
     "earlier report of expiry counts": PlantedBug(
-        NodeWatch._has_expired,
-        " == snapshot[key].revision",
+        MasterInterlock.has_expired,
+        " == document.revision",
         "",
         "crm.master.fence needs count_end, expiry_reported",
         scenarios.await_expiry_report,
@@ -72,7 +73,7 @@ BUGS = {
         scenarios.report_expiry_at_takeover,
     ),
     "grace period is not awaited": PlantedBug(
-        NodeWatch._has_expired,
+        MasterInterlock.has_expired,
         "<= -lock.grace_s",
         "<= 0",
         "crm.master.fence needs count_end",
@@ -94,12 +95,12 @@ BUGS = {
     ),
     "grant survives an exception": PlantedBug(Lrm.abandon_round, "self.granted = ", "", "lrm.GRANTED is True"),
     "deadline is a millisecond late": PlantedBug(
-        Lrm._keep_alive, "sent_s", "sent_s + 0.001", "lrm.wait.granted: reset_at is", scenarios.cut_off_node
+        NodeInterlock._send_feed, "sent_s", "sent_s + 0.001", "lrm.wait.granted: reset_at is", scenarios.cut_off_node
     ),
     "extension counts from the agreement": PlantedBug(
-        Lrm._extend_deadline,
+        NodeInterlock._send_extension,
         "move(asked_s)",
-        "move(self.now_s)",
+        "move((yield from ask(Clock())))",
         "lrm.lost.extend: reset_at is",
         scenarios.extend_lease,
     ),
@@ -117,10 +118,10 @@ BUGS = {
         ChangeTracker.is_expired, "<= 0", "<= 4", "crm.master.fence needs count_end", scenarios.cut_off_node
     ),
     "lock names a short lifetime": PlantedBug(
-        Lrm._take_lock, "lock_ttl_s", "watchdog_s", "take_lock: lock_expiry is", scenarios.cut_off_node
+        NodeInterlock.hold_lock, "lock_ttl_s", "watchdog_s", "take_lock: lock_expiry is", scenarios.cut_off_node
     ),
     "peers of an unanswered renewal are not asked": PlantedBug(
-        Lease.add_peers, "include(self._peers", "include(()", "needed is False, not True"
+        Lease.write, "include(lock.peers", "include(()", "needed is False, not True"
     ),
     "fencing ignores a renewal": PlantedBug(
         Crm._agent_lock_revision,

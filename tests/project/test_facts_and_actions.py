@@ -35,7 +35,7 @@ def find_bound_names(*packages: str, in_conditions: bool = False) -> set[str]:
 
 def test_every_name_is_declared_once() -> None:
     declared = []
-    for node in walk("hacore/core/protocol"):
+    for node in walk("hacore/core/protocol", "hacore/interlock"):
         match node:
             case ast.Call(func=ast.Name(id=kind), args=[ast.Constant(value=name), *_]) if kind.endswith(DECLARERS):
                 declared.append(name)
@@ -44,7 +44,7 @@ def test_every_name_is_declared_once() -> None:
 
 def test_every_name_has_an_implementation() -> None:
     packages = "hacore/core/daemons", "hacore/core/supervision", "hacore/core/manager", "hacore/node/runtime"
-    assert NAMES - find_bound_names(*packages) == set()
+    assert NAMES - find_bound_names(*packages, "hacore/interlock") == set()
 
 
 def test_names_that_are_declared_as_modelled_have_a_model() -> None:

@@ -1,6 +1,6 @@
 """The daemons of Proxmox VE HA: hacore's, with the facts and actions that hacore's own tables lack.
 
-They start rounds by their timers only, not when documents change.
+They start rounds by their timers only, not when documents change. They have no interlock.
 """
 
 from __future__ import annotations
@@ -52,6 +52,7 @@ from hacore.core.protocol.worker_requests import Migrate
 from hacore.interlock.expiry import ChangeTracker
 from hacore.interlock.multiplexer import WatchdogMux
 from hacore_lab.sim.cluster_state import GUEST_LOCKS
+from hacore_lab.sim.interlock_bypass import without_interlock
 from model_check.pve_rows import substitution
 from tests.pve.pve_variant import PVE_TABLES
 
@@ -287,7 +288,8 @@ class PveCrm(Crm):
     """The beginning of the round in which this CRM last wrote changes."""
 
     def __init__(self, *arguments: Any) -> None:
-        super().__init__(*arguments)
+        with without_interlock():
+            super().__init__(*arguments)
         self._tracker = self.watch.tracker = RestartableTracker()
         self.lrm_watch.limit_s = float("inf")
 
@@ -337,7 +339,8 @@ class PveLrm(Lrm):
     }
 
     def __init__(self, *arguments: Any) -> None:
-        super().__init__(*arguments)
+        with without_interlock():
+            super().__init__(*arguments)
         self.jobs.gate = self.gate
 
     def postpones_shutdown(self) -> bool:

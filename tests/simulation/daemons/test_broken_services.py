@@ -11,6 +11,8 @@ from hacore.core.protocol.tables.worker_table import BROKEN, RUNNING, WORKER
 from hacore.interlock.locks import agent_lock_key
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.interlock_bypass import without_interlock
+from tests.simulation.daemons.interlock_protection import protected_by_interlock
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.daemons.weakened_variants import change_row, with_table
 from tests.simulation.tracing import traced_in_long_tests
@@ -121,5 +123,8 @@ def run_faults(worker: Table) -> None:
 @pytest.mark.thorough
 def test_random_faults_find_a_worker_that_hands_over_a_broken_service_without_a_stop() -> None:
     run_faults(WORKER)
-    with violates("SingleOwner"):
-        run_faults(change_row(WORKER, "worker.begin.hand_over", guard=RUNNING & ~BROKEN))
+    weakened = change_row(WORKER, "worker.begin.hand_over", guard=RUNNING & ~BROKEN)
+    with without_interlock(), violates("SingleOwner"):
+        run_faults(weakened)
+    with protected_by_interlock():
+        run_faults(weakened)

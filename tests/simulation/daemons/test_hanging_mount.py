@@ -13,6 +13,8 @@ import pytest
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import StartOrder
 from hacore.core.protocol.tables.worker_table import UNFLUSHED, WANT_STOPPED, WORKER
+from hacore_lab.sim.interlock_bypass import without_interlock
+from tests.simulation.daemons.interlock_protection import protected_by_interlock
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.daemons.weakened_variants import change_row, with_table
 from tests.simulation.tracing import traced_in_long_tests
@@ -161,7 +163,13 @@ def test_guest_that_was_moved_by_hand_is_followed_after_the_flush() -> None:
 
 def test_checker_finds_a_table_that_moves_without_the_flush() -> None:
     worker = change_row(WORKER, "worker.begin.flush", guard=UNFLUSHED & WANT_STOPPED)
-    cluster = make_cluster(tables=with_table(worker))
-    crash_without_restart(cluster)
-    with violates("a write is pending on n1"):
+
+    def crash_and_wait() -> None:
+        cluster = make_cluster(tables=with_table(worker))
+        crash_without_restart(cluster)
         cluster.run(60)
+
+    with without_interlock(), violates("a write is pending on n1"):
+        crash_and_wait()
+    with protected_by_interlock():
+        crash_and_wait()

@@ -13,11 +13,13 @@ from unittest.mock import patch
 import pytest
 
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore_lab.sim.interlock_bypass import without_interlock
 from model_check.models.configs import ModelConfig
 from model_check.mutants.operators import builtin_mutants
 from model_check.wrong_protocols.catalogue import WRONG_PROTOCOLS
 from tests.simulation.daemons import outage_scenarios, rare_interleavings, targeted_faults
 from tests.simulation.daemons.common_scenarios import COMMON_SCENARIOS
+from tests.simulation.daemons.interlock_protection import protected_by_interlock
 from tests.simulation.daemons.targeted_faults import TargetPoint, find_targets, make_targeted_run
 from tests.simulation.daemons.weakened_variants import mutate_tables
 from tests.simulation.tracing import traced_in_long_tests, untraced
@@ -130,6 +132,7 @@ def find_shared_targets(row: str, fault_kinds: tuple[str, ...]) -> list[list[Tar
         return find_targets(row, SMALL_CLUSTER, fault_kinds=fault_kinds)
 
 
+@without_interlock()
 def is_found_by_the_search(name: str) -> bool:
     """Return whether a targeted run fails with the mutant. hacore's own tables must pass the same run."""
     fault_kinds = SEARCHED_MUTANTS[name]
@@ -159,6 +162,7 @@ def test_targeted_run_repeats_the_seed_up_to_the_target_point() -> None:
     assert logs[0] == logs[1]
 
 
+@without_interlock()
 def is_revealed_by_a_scenario(name: str) -> bool:
     return any(find_violation(partial(scenario, tables=mutate_tables(name))) for scenario in COMMON_SCENARIOS)
 
@@ -186,8 +190,11 @@ def test_common_scenario_passes(scenario: Callable[[], None]) -> None:
 def test_rare_interleaving_reveals_its_mutants(scenario: str) -> None:
     SCENARIOS[scenario]()
     for name in [name for name, why in UNDETECTED_MUTANTS.items() if why == scenario]:
-        with pytest.raises(AssertionError):
+        with without_interlock(), pytest.raises(AssertionError):
             SCENARIOS[scenario](tables=mutate_tables(name))
+        if builtin_mutants()[name].table.name != "watchdog":  # the multiplexer is a part of the interlock
+            with protected_by_interlock():
+                SCENARIOS[scenario](tables=mutate_tables(name))
 
 
 def test_numbers_of_mutants() -> None:

@@ -13,7 +13,9 @@ from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import Fact
 from hacore_lab.sim.faults.campaign import describe_faults, find_failure, shrink
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS, SERVICES, FaultInjector, FaultRun, assign_round_robin
+from hacore_lab.sim.interlock_bypass import without_interlock
 from hacore_lab.sim.simulator import Simulator
+from tests.simulation.daemons.interlock_protection import protected_by_interlock
 from tests.simulation.daemons.simulated_cluster import SIDS, list_seeds
 from tests.simulation.daemons.weakened_variants import MAX_SEEDS, VARIANTS, WeakenedVariant
 from tests.simulation.tracing import untraced
@@ -189,9 +191,13 @@ def test_seed_reproduces_the_run_exactly_with_or_without_cached_decisions(seed: 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("variant", VARIANTS.values(), ids=lambda variant: variant.name.replace(" ", "-"))
-def test_weakened_variant_fails_as_documented(variant: WeakenedVariant) -> None:
-    assert variant.find_seed() is not None
+def test_weakened_variant_fails_unless_the_interlock_protects_it(variant: WeakenedVariant) -> None:
+    seed = variant.find_seed()
+    assert seed is not None
     assert f"within the first {MAX_SEEDS} seeds" in PAGE
+    if not variant.is_trusted_part:
+        with protected_by_interlock():
+            variant.make_run(seed).run(converge=False)
 
 
 @pytest.mark.search
@@ -202,6 +208,7 @@ def test_correct_protocol_survives_the_same_faults(fault_kinds: tuple[str, ...])
 
 
 @pytest.mark.thorough
+@without_interlock()
 def test_failing_seed_is_shrunk_to_the_faults_that_matter() -> None:
     """One cut is enough for an LRM that closes its watchdog when a renewal is not confirmed."""
     variant = VARIANTS["close the watchdog when unconfirmed"]

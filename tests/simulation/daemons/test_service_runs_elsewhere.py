@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from hacore.core.documents.resources import Resource
 from hacore.core.protocol.table import ALWAYS, And, Guard, Table
 from hacore.core.protocol.tables.service_table import RUNS_NOWHERE_ELSE, SERVICE
+from hacore_lab.sim.interlock_bypass import without_interlock
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.daemons.weakened_variants import with_table
 from tests.simulation.tracing import traced_in_long_tests
@@ -75,6 +76,7 @@ def without_guard(table: Table) -> Table:
     return replace(table, rows=tuple(replace(row, guard=strip(row.guard)) for row in table.rows))
 
 
+@without_interlock()
 def test_service_runs_twice_without_the_guard() -> None:
     """The guard is what prevents it: without it, the simulation finds two instances."""
     cluster = add_service(tables=with_table(without_guard(SERVICE)))

@@ -14,9 +14,11 @@ from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.worker_requests import Start
 from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
+from hacore_lab.sim.interlock_bypass import without_interlock
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
+from tests.simulation.daemons.interlock_protection import protected_by_interlock
 from tests.simulation.daemons.simulated_cluster import (
     SIDS,
     SimulatedCluster,
@@ -296,7 +298,9 @@ def test_paused_former_master_writes_nothing(row: str) -> None:
     ],
 )
 def test_unchecked_write_of_a_former_master_is_detected(row: str, crm: type[Crm], name: str) -> None:
-    with violates(name):
+    with without_interlock(), violates(name):
+        pause_former_master(row, crm=crm)
+    with protected_by_interlock():
         pause_former_master(row, crm=crm)
 
 
@@ -304,5 +308,5 @@ def test_unchecked_write_of_a_former_master_is_detected(row: str, crm: type[Crm]
 @pytest.mark.parametrize("seed", range(0, 5, 2))
 def test_deadline_counts_from_when_the_renewal_was_sent(seed: int) -> None:
     delay_renewal_answer(seed)
-    with violates("FenceBeforeRecover"):
+    with without_interlock(), violates("FenceBeforeRecover"):
         delay_renewal_answer(seed, lrm=DeadlineFromKeepaliveLrm)

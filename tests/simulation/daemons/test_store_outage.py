@@ -6,7 +6,9 @@ import pytest
 
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.protocol.durations import Timing
+from hacore_lab.sim.interlock_bypass import without_interlock
 from hacore_lab.sim.state_checker import ViolationError
+from tests.simulation.daemons.interlock_protection import protected_by_interlock
 from tests.simulation.daemons.outage_scenarios import OutageCluster, fence_through_a_report, isolate_from_the_store
 from tests.simulation.daemons.simulated_cluster import SIDS
 from tests.simulation.daemons.weakened_variants import MISSING_PRECAUTIONS, MissingPrecaution
@@ -142,6 +144,9 @@ def test_unlisted_master_fences_through_the_report_of_a_peer(timing: Timing) -> 
 @pytest.mark.parametrize("variant", MISSING_PRECAUTIONS, ids=lambda variant: variant.name.replace(" ", "-"))
 def test_precaution_is_needed(timing: Timing, variant: MissingPrecaution) -> None:
     variant.scenario(timing=timing)
-    with pytest.raises(ViolationError) as violation:
+    with without_interlock(), pytest.raises(ViolationError) as violation:
         variant.scenario(timing=timing, **variant.options)
     assert violation.value.name == variant.violated
+    if not variant.is_trusted_part:
+        with protected_by_interlock():
+            variant.scenario(timing=timing, **variant.options)

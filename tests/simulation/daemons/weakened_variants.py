@@ -1,4 +1,7 @@
-"""Deliberately weakened variants of the protocol, which random faults must detect. Most replace rows of a table."""
+"""Deliberately weakened variants of the protocol, which random faults must detect. Most replace rows of a table.
+
+The interlock prevents most of their violations, so the search for these runs without it.
+"""
 
 from __future__ import annotations
 
@@ -11,8 +14,8 @@ from msgspec.structs import force_setattr, replace
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
-from hacore.core.daemons.node_watch import NodeWatch
 from hacore.core.documents.lrm_status import LrmStatus
+from hacore.core.documents.node_list import node_names_of
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
@@ -37,6 +40,7 @@ from hacore.interlock.extension import LeaseExtension
 from hacore.interlock.locks import Lock, agent_lock_key
 from hacore.interlock.multiplexer import WatchdogMux
 from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.interlock_bypass import without_interlock
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
 from model_check.mutants.operators import builtin_mutants
 from tests.simulation.daemons import outage_scenarios
@@ -199,12 +203,15 @@ class WeakenedVariant:
     hint: int
     options: dict[str, Any]
     """The options of the simulator."""
+    is_trusted_part: bool = False
+    """Whether it weakens the interlock itself, or something on which the interlock relies."""
 
     def make_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
         return FaultRun(seed, fault_kinds=self.fault_kinds, keep=keep, checks_operation=False, **self.options)
 
+    @without_interlock()
     def find_seed(self) -> int | None:
-        """Return a seed that violates the property."""
+        """Return a seed that violates the property without the interlock."""
         for seed in order_seeds(self.hint):
             try:
                 self.make_run(seed).run(converge=self.violated == ConvergenceError.name)
@@ -228,6 +235,7 @@ VARIANTS = {
             ("cut", "stuck"),
             1,
             {"timing": make_short_lock_timing()},
+            is_trusted_part=True,
         ),
         WeakenedVariant("start without a watchdog", "ActionsGuarded", (), 11, {"lrm": UnarmedLrm}),
         WeakenedVariant("leave without a freeze", "ServicesGuarded", ("update", "cut"), 1, {"lrm": LeavesUnfrozenLrm}),
@@ -238,7 +246,14 @@ VARIANTS = {
             0,
             {"lrm": EarlyCloseLrm},
         ),
-        WeakenedVariant("feed after the deadline", "FenceBeforeRecover", ("cut", "stuck"), 4, {"mux": LateFeedMux}),
+        WeakenedVariant(
+            "feed after the deadline",
+            "FenceBeforeRecover",
+            ("cut", "stuck"),
+            4,
+            {"mux": LateFeedMux},
+            is_trusted_part=True,
+        ),
         WeakenedVariant(
             "publish active before guarding",
             "ServicesGuarded",
@@ -334,18 +349,17 @@ def make_lrm_type(extension: type[LeaseExtension]) -> type[Lrm]:
     return ExtendingLrm
 
 
-class UnlistedWatch(NodeWatch):
-    def _has_expired(self, snapshot: Snapshot, node: str, now_s: float) -> bool:
-        key = agent_lock_key(node)
-        return self.tracker.is_expired(key, Lock.from_document(snapshot[key]), self.timing.lock_ttl_s, now_s)
-
-
 class UnlistedFencingCrm(Crm):
     """Takes a lock by timeout even if the lock does not list this node."""
 
-    def __init__(self, *args: Any) -> None:
-        super().__init__(*args)
-        self.watch = UnlistedWatch(self.node, self.timing)
+    def _observe_nodes(self, snapshot: Snapshot) -> NodeObservations:
+        def has_timed_out(node: str) -> bool:
+            key = agent_lock_key(node)
+            lock = Lock.from_document(snapshot[key])
+            return self.watch.tracker.is_expired(key, lock, self.timing.lock_ttl_s, self.now_s)
+
+        current = super()._observe_nodes(snapshot)
+        return replace(current, expired=frozenset(filter(has_timed_out, node_names_of(snapshot))))
 
 
 @dataclass(frozen=True)
@@ -356,6 +370,8 @@ class MissingPrecaution:
     violated: str
     scenario: Callable[..., None]
     options: dict[str, Any]
+    is_trusted_part: bool = False
+    """Whether it weakens the interlock itself."""
 
 
 MISSING_PRECAUTIONS = (
@@ -370,6 +386,7 @@ MISSING_PRECAUTIONS = (
         "ResetBeforeTakeover",
         outage_scenarios.isolate_from_the_store_and_the_master,
         {"lrm": make_lrm_type(MajorityExtension)},
+        is_trusted_part=True,
     ),
     MissingPrecaution(
         "ignore the peers of a lock",
@@ -382,12 +399,14 @@ MISSING_PRECAUTIONS = (
         "ResetBeforeTakeover",
         outage_scenarios.list_a_peer_without_an_answer,
         {"lrm": make_lrm_type(ConfirmedPeersExtension)},
+        is_trusted_part=True,
     ),
     MissingPrecaution(
         "count old agreements",
         "ResetBeforeTakeover",
         outage_scenarios.repeat_an_old_agreement,
         {"lrm": make_lrm_type(AnyAgreementExtension)},
+        is_trusted_part=True,
     ),
     MissingPrecaution(
         "close the watchdog without verification",

@@ -24,7 +24,6 @@ from hacore.interlock.expiry import ChangeTracker
 from hacore.interlock.locks import Lock
 from model_check.pve_rows.pve_tables import SUBSTITUTIONS_BY_NAME
 from model_check.pve_rows.substitution import STOP_UNTRIED, RowReplacements, apply_substitutions
-from tests.pve.pve_daemons import PveLrm
 from tests.simulation.daemons.weakened_variants import (
     DeadlineFromKeepaliveLrm,
     UnarmedLrm,
@@ -50,6 +49,8 @@ class PastBug:
     broken_property: str
     tables: Mapping[str, Table] = field(default_factory=dict)
     options: Callable[[], dict[str, Any]] = dict
+    is_in_trusted_part: bool = False
+    """Whether the fault is in the interlock itself, or in something on which the interlock relies."""
 
     def describe(self) -> str:
         """Return the description of the scenario."""
@@ -118,6 +119,16 @@ FORGETS_FAILURES = {
 }
 
 
+class StopsOnceLrm(Lrm):
+    """Has the fact by which a table tries each stop for a shutdown only once."""
+
+    job_facts = Lrm.job_facts | {STOP_UNTRIED}
+    evaluators: ClassVar[Evaluators[Any]] = {
+        **Lrm.evaluators,
+        STOP_UNTRIED: lambda daemon: daemon.jobs.stops.is_next_untried(),
+    }
+
+
 class ServicesOnlyDuties(NodeDuties, frozen=True):
     """Considers the node marked for fencing only while one of its services is."""
 
@@ -170,7 +181,7 @@ class OwnLifetimeCrm(reproductions.ReconfiguredCrm):
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        self.watch.tracker = OwnLifetimeTracker()
+        self.interlock._tracker = OwnLifetimeTracker()
 
 
 BUGS = (
@@ -182,7 +193,7 @@ BUGS = (
         reproductions.shut_down_with_a_stuck_service,
         "ServicesGuarded",
         CLOSES_WITHOUT_STOPPING,
-        options=lambda: {"lrm": PveLrm},
+        options=lambda: {"lrm": StopsOnceLrm},
     ),
     PastBug(
         "reset during an update",
@@ -212,6 +223,7 @@ BUGS = (
         reproductions.pause_before_keepalive,
         "FenceBeforeRecover",
         options=lambda: {"lrm": DeadlineFromKeepaliveLrm},
+        is_in_trusted_part=True,
     ),
     PastBug(
         "continues without its lease",
@@ -255,6 +267,7 @@ BUGS = (
         reproductions.reconfigure_crms,
         "FenceBeforeRecover",
         options=lambda: {"crm": OwnLifetimeCrm},
+        is_in_trusted_part=True,
     ),
     PastBug(
         "watchdog outlasts the lock",
@@ -264,6 +277,7 @@ BUGS = (
         reproductions.cut_off_node,
         "FenceBeforeRecover",
         options=lambda: {"timing": make_short_lock_timing()},
+        is_in_trusted_part=True,
     ),
     PastBug(
         "starts without a watchdog",

@@ -7,7 +7,9 @@ from pathlib import Path
 import pytest
 
 from hacore.core.protocol.durations import Timing, TimingError
+from hacore_lab.sim.interlock_bypass import without_interlock
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
+from tests.simulation.daemons.interlock_protection import protected_by_interlock
 from tests.simulation.past_bugs.bugs import BUGS, PastBug
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -24,7 +26,16 @@ def test_hacore_does_not_have_the_bug(bug: PastBug) -> None:
 @pytest.mark.thorough
 @each_bug
 def test_faulty_variant_fails(bug: PastBug) -> None:
-    with pytest.raises((ViolationError, ConvergenceError), match=f"^{bug.broken_property}: "):
+    with without_interlock(), pytest.raises((ViolationError, ConvergenceError), match=f"^{bug.broken_property}: "):
+        bug.reproduce(**bug.faulty_options())
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    "bug", [bug for bug in BUGS if not bug.is_in_trusted_part], ids=lambda bug: bug.name.replace(" ", "-")
+)
+def test_interlock_keeps_the_faulty_variant_safe(bug: PastBug) -> None:
+    with protected_by_interlock():
         bug.reproduce(**bug.faulty_options())
 
 

@@ -12,9 +12,11 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.table import Table
 from hacore_lab.sim import scenario_runner
+from hacore_lab.sim.interlock_bypass import without_interlock
 from hacore_lab.sim.scenario_format import Scenario, read_scenario
 from hacore_lab.sim.scenario_runner import ScenarioRun
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
+from tests.simulation.daemons.interlock_protection import protected_by_interlock
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import make_scenario
 from tests.simulation.simulator.scenarios import DIRECTORY, LONG_ROUNDS
@@ -102,8 +104,11 @@ def test_disconnected_node_is_reset_if_a_kill_is_not_enough(kind: str, broken: s
     run = run_scenario(DECLARATIONS, (f"service ct:2 {kind}", "network node2 off"))
     assert list_values(run, "watchdog_reset", "node") == ["node2"]
     assert [len(find_events(run, name)) for name in ("reset_needed", "kill_failed", "services_killed")] == [1, 0, 0]
-    with pytest.raises(ViolationError, match=broken):
-        complete(run.scenario, tables=tables_without("lrm", "lrm.lost.reset_needed"))
+    tables = tables_without("lrm", "lrm.lost.reset_needed")
+    with without_interlock(), pytest.raises(ViolationError, match=broken):
+        complete(run.scenario, tables=tables)
+    with protected_by_interlock():
+        complete(run.scenario, tables=tables)
 
 
 @pytest.mark.thorough
@@ -201,8 +206,11 @@ def test_new_service_waits_for_its_node() -> None:
 def test_recovery_without_fencing_is_detected(seed: int) -> None:
     scenario = make_scenario(("network node2 off",))
     timing = Timing(missed_rounds=5)  # otherwise the node may have killed its services just before the early start
-    with pytest.raises(ViolationError) as caught:
-        complete(scenario, seed, tables={**TABLES, "service": RECOVER_WITHOUT_FENCE}, timing=timing)
+    tables = {**TABLES, "service": RECOVER_WITHOUT_FENCE}
+    with protected_by_interlock():
+        complete(scenario, seed, tables=tables, timing=timing)
+    with without_interlock(), pytest.raises(ViolationError) as caught:
+        complete(scenario, seed, tables=tables, timing=timing)
     assert caught.value.name in {"SingleOwner", "FenceBeforeRecover", "ServicesGuarded"}
     assert "STARTS ct:2" in "".join(caught.value.__notes__)
 

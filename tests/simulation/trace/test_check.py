@@ -16,7 +16,10 @@ from hypothesis import strategies as st
 
 from hacore.admin.cli import main
 from hacore.core.daemons.crm import Crm
+from hacore.core.documents.document_keys import OWNERS, RESOURCES
+from hacore.interlock.locks import agent_lock_key
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore_lab.sim.interlock_bypass import without_interlock
 from hacore_lab.sim.scenario_runner import ScenarioRun
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.trace_check.checker import check, find_problems
@@ -188,6 +191,7 @@ WEAKENED_RUNS = [
     [pytest.param(*case, marks=pytest.mark.slow) if number % 2 else case for number, case in enumerate(WEAKENED_RUNS)],
     ids=lambda value: getattr(value, "name", ""),
 )
+@without_interlock()
 def test_weakened_protocol_violates_a_safety_property(variant: WeakenedVariant, hint: int, violated: str) -> None:
     """The safety checker detects the violation without the checks against the tables."""
     for seed in order_seeds(hint):
@@ -226,6 +230,25 @@ def repeat_job(lines: Lines) -> None:
     lines.insert(at + 1, spawn)
 
 
+def list_record_writes(lines: Lines) -> Lines:
+    return [line for line in lines if OWNERS in line.get("writes", {})]
+
+
+def change_written_records(lines: Lines, **fields: str) -> None:
+    for line in list_record_writes(lines):
+        for owner_record in line["writes"][OWNERS]["services"].values():
+            owner_record.update(fields)
+
+
+def lose_answers_about_records(lines: Lines) -> None:
+    for line in list_record_writes(lines):
+        line["answer"] = {"Unavailable": {"reason": "timeout"}}
+
+
+def permit_a_move(lines: Lines) -> None:
+    lines[find_line(lines, request="Spawn")]["permit"]["target"] = "n9"
+
+
 def contradict_reads(lines: Lines) -> None:
     """Show one revision of a document with two values."""
     reads = [line for line in lines if line.get("request") == "Read" and "Snapshot" in line["answer"]]
@@ -240,6 +263,11 @@ def contradict_reads(lines: Lines) -> None:
         (lambda lines: change_read_state(lines, "error"), "ErrorUntouched"),
         (repeat_job, "AckOnce"),
         (contradict_reads, "StoreConsistency"),
+        (lambda lines: change_written_records(lines, state="frozen"), "PermitNeedsRecord"),
+        (lambda lines: change_written_records(lines, node="n9"), "PermitNeedsRecord"),
+        (lambda lines: change_written_records(lines, target="n9"), "PermitNeedsRecord"),
+        (lose_answers_about_records, "PermitNeedsRecord"),
+        (permit_a_move, "PermitNeedsRecord"),
     ],
 )
 def test_forged_violation_is_detected(
@@ -249,6 +277,25 @@ def test_forged_violation_is_detected(
     change(lines)
     write(path := tmp_path / "lrm.jsonl", lines)
     assert violated in {problem.name for problem in check([path]).problems}
+
+
+@pytest.mark.parametrize(
+    ("change", "text"),
+    [
+        (lambda line: line["writes"].update(rules={}), "must not be written together with rules"),
+        (lambda line: line["checks"].pop(OWNERS), "without a condition on owners"),
+        (lambda line: line["checks"].pop(RESOURCES), "without a condition on resources"),
+        (lambda line: line["checks"].pop(agent_lock_key("n1")), "without a condition on lock/agent/n1"),
+    ],
+)
+def test_lrm_writes_the_owner_records_alone_and_conditionally(
+    change: Callable[[Any], object], text: str, valid_traces: TraceFiles, tmp_path: Path
+) -> None:
+    path = save(valid_traces, tmp_path)["n1/lrm"]
+    lines = load(tmp_path)[path]
+    change(list_record_writes(lines)[0])
+    write(path, lines)
+    assert any(text in problem for problem in list_problems(path))
 
 
 @pytest.mark.thorough
