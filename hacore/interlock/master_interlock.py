@@ -127,7 +127,9 @@ class MasterInterlock:
         words = ["confirm-off", node, str(evidence.revision)]
         match self._snapshot[COMMANDS].value:
             case {"queue": list(queue)} if any(_split_command(command) == words for command in queue):
-                self._off[node] = evidence
+                queued = self._snapshot[COMMANDS].revision
+                earlier = {sid: since for sid, since in evidence.stays.items() if since <= queued}
+                self._off[node] = PowerEvidence(evidence.revision, earlier)
 
     def _describe_node(self, node: str) -> PowerEvidence:
         own = records.read_owners(self._snapshot).select(node)
@@ -195,7 +197,7 @@ class MasterInterlock:
     def _plan_records(self, off: Mapping[str, PowerEvidence]) -> RecordChange | None:
         owners = records.read_owners(self._snapshot)
         homes = records.read_homes(self._snapshot)
-        stays = {sid: since for evidence in off.values() for sid, since in evidence.stays.items()}
+        stays = {sid: off[node].stays.get(sid, 0) for node in off for sid in owners.select(node)}
         planner = Planner(self._snapshot, owners, homes, Knowledge(off=stays))
         change = planner.plan(self._owner_table, {*owners.services, *(homes or ())})
         return change if change.owners != owners else None

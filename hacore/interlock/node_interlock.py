@@ -44,7 +44,7 @@ class NodeInterlock(StateMachine):
         self.deadline = WatchdogDeadline(timing)
         self.kill = FinalKill()
         self.ownership = Ownership(node, (tables or {}).get(OWNER.name, OWNER))
-        self._has_predecessor_ended = False
+        self.has_predecessor_ended = False
         self._event: Fact | None = None
         """The request or the answer for which the table takes its step."""
         self._order: KillOrder | None = None
@@ -68,7 +68,7 @@ class NodeInterlock(StateMachine):
     def end_orphans(self) -> RequestGenerator[None]:
         """End the commands that earlier processes have left."""
         yield from self.kill.end_orphans()
-        self._has_predecessor_ended = self.kill.is_nothing_left and not self.kill.reset_reasons
+        self.has_predecessor_ended = self.kill.is_nothing_left and not self.kill.reset_reasons
 
     def open(self) -> RequestGenerator[None]:
         if (yield from self._ask(protocol.OPEN_ASKED)):
@@ -98,10 +98,19 @@ class NodeInterlock(StateMachine):
 
     def kill_services(self, order: KillOrder) -> RequestGenerator[None]:
         """Kill the services of the order, and all others that are at risk."""
-        self._order = order
+        listed = {job.sid for job in order.jobs}
+        # Without a configuration, the host uses that of the last start, and does not count the service as safe to kill.
+        unlisted = [
+            Job(Purpose.KILL.make_request_id(sid), sid, "request_stop", {})
+            for sid in self.ownership.list_at_risk()
+            if sid not in listed
+        ]
+        is_verifiable = order.is_verifiable and self.ownership.has_read and self.has_predecessor_ended
+        self._order = replace(order, jobs=(*order.jobs, *unlisted), is_verifiable=is_verifiable)
         self.kill.is_nothing_left = False
         yield from self._ask(protocol.KILL_ASKED)
         if self.kill.is_nothing_left and not self.kill.reset_reasons:
+            self.ownership.end_kill(job.sid for job in self._order.jobs)
             yield from self._step(protocol.KILL_VERIFIED)
 
     def close(self) -> RequestGenerator[None]:
@@ -136,7 +145,7 @@ class NodeInterlock(StateMachine):
         protocol.DEADLINE_INHERITED: lambda it: it._event is protocol.DEADLINE_INHERITED,
         protocol.DEADLINE_FED: lambda it: it._event is protocol.DEADLINE_FED,
         protocol.KILL_VERIFIED: lambda it: it._event is protocol.KILL_VERIFIED,
-        protocol.PREDECESSOR_ENDED: lambda it: it._has_predecessor_ended,
+        protocol.PREDECESSOR_ENDED: lambda it: it.has_predecessor_ended,
         protocol.LOCK_RENEWED: lambda it: it.lease.is_renewed,
         protocol.ALL_AGREED: lambda it: it.lease.extension.is_agreed,
         protocol.NOTHING_AT_RISK: lambda it: it.ownership.is_nothing_at_risk,
@@ -169,17 +178,8 @@ class NodeInterlock(StateMachine):
     @performs(protocol.KILL_ALL)
     def _kill_all(self) -> RequestGenerator[None]:
         assert self._order
-        order = self._order
-        self.ownership.end_guarding()
-        listed = {job.sid for job in order.jobs}
-        # Without a configuration, the host uses that of the last start, and does not count the service as safe to kill.
-        unlisted = [
-            Job(Purpose.KILL.make_request_id(sid), sid, "request_stop", {})
-            for sid in self.ownership.list_at_risk()
-            if sid not in listed
-        ]
-        is_verifiable = order.is_verifiable and self.ownership.has_read and self._has_predecessor_ended
-        yield from self.kill.kill_services(replace(order, jobs=(*order.jobs, *unlisted), is_verifiable=is_verifiable))
+        self.ownership.begin_kill()
+        yield from self.kill.kill_services(self._order)
 
     # ---------------------------------------------------------------------------------------------------- the lock
 
@@ -231,4 +231,4 @@ class NodeInterlock(StateMachine):
     @property
     def _can_verify(self) -> bool:
         """Whether the absence of a service shows its end. A kill may have destroyed the signs of pending writes."""
-        return self._has_predecessor_ended and self.state not in {"unknown", "killing"}
+        return self.has_predecessor_ended and self.state not in {"unknown", "killing"}

@@ -228,15 +228,25 @@ class Ownership:
         stay = self._stays.get(receipt.sid)
         if stay is None:
             return
-        is_latest = receipt.number >= stay.first_number
-        if receipt.number in stay.open_moves and receipt.move != "open":
-            self._planned = None
-            if receipt.move == "unused":
-                stay.open_moves.remove(receipt.number)
-            elif is_latest:  # the service still runs here, so no earlier attempt has moved it
-                stay.open_moves.clear()
-        if is_latest:
+        open_moves = stay.open_moves - {receipt.number} if receipt.move != "open" else stay.open_moves
+        if receipt.number >= stay.first_number:
             self._note_end(stay, has_ended=receipt.has_ended)
+            if receipt.move == "failed":
+                open_moves = set()
+        if open_moves != stay.open_moves:
+            stay.open_moves = open_moves
+            self._planned = None
+
+    def begin_kill(self) -> None:
+        """Give no more permits, and accept no receipt for earlier ones. The kill may destroy what they rest on."""
+        self.end_guarding()
+        for stay in self._stays.values():
+            stay.first_number = self._last_number + 1
+
+    def end_kill(self, killed: Iterable[str]) -> None:
+        """Note that the end of these services is verified."""
+        for sid in self._stays.keys() & killed:
+            self._note_end(self._stays[sid], has_ended=True)
 
     def _note_end(self, stay: Stay, *, has_ended: bool) -> None:
         if stay.has_ended != has_ended:

@@ -15,13 +15,14 @@ from hacore.core.protocol.job_requests import MoveResult, Permit, Receipt
 class Permits:
     """The valid permits of one LRM process. A service has at most one, and the permit of its next job replaces it.
 
-    Workers use this in threads, without a lock. A start announces itself before it checks its permit, and a revocation
-    removes the permit before it looks for starts. So at least one of them sees the other.
+    Workers use this in threads, without a lock. A start or a move announces itself before it checks its permit, and a
+    revocation removes the permit before it looks for them. So at least one of the two sees the other.
     """
 
     def __init__(self) -> None:
         self._valid: dict[str, Permit] = {}
-        self._starting: list[str] = []
+        self._changing: list[str] = []
+        """The services of the starts and moves that are in progress."""
 
     def accept(self, permit: Permit) -> PermitUse:
         """Let the permit replace the earlier one of its service, and return its use by one job."""
@@ -32,26 +33,26 @@ class Permits:
         self._valid.clear()
 
     @contextmanager
-    def starting(self, sid: str) -> Iterator[bool]:
-        """Return a context for a start, with whether that is permitted."""
-        self._starting.append(sid)
+    def changing(self, sid: str) -> Iterator[bool]:
+        """Return a context for a start or a move, with whether no other one of the service is in progress."""
+        self._changing.append(sid)
         try:
-            permit = self._valid.get(sid)
-            yield permit is not None and permit.may_start
+            yield self._changing.count(sid) == 1
         finally:
-            self._starting.remove(sid)
+            self._changing.remove(sid)
 
-    def is_starting(self, sid: str) -> bool:
-        return sid in self._starting
+    def may_start(self, sid: str) -> bool:
+        permit = self._valid.get(sid)
+        return permit is not None and permit.may_start
 
     def is_valid(self, permit: Permit) -> bool:
         return self._valid.get(permit.sid) == permit
 
     def revoke(self, permit: Permit) -> bool:
-        """Revoke the permit, and return whether no start of its service is in progress or can still begin."""
+        """Revoke the permit, and return whether no start or move of its service is in progress or can still begin."""
         if self.is_valid(permit):
             self._valid.pop(permit.sid, None)
-        return permit.sid not in self._valid and not self.is_starting(permit.sid)
+        return permit.sid not in self._valid and permit.sid not in self._changing
 
 
 class PermitUse:
@@ -62,12 +63,12 @@ class PermitUse:
         self.permit = permit
         self.stopped_parts: set[str] = set()
         """The parts whose stop this job has verified, unless they were started or found since."""
+        self.is_stop_finished = False
+        """Whether the holds of these parts have ended, too, and the barrier for their writes is passed."""
         self.move: MoveResult = "unused"
 
     def may_move(self, target: str) -> bool:
-        """Whether the service may move. A start that is in progress could bring it back here afterwards."""
-        is_for_target = target == self.permit.target != ""
-        return is_for_target and self.permits.is_valid(self.permit) and not self.permits.is_starting(self.permit.sid)
+        return target == self.permit.target != "" and self.permits.is_valid(self.permit)
 
     def make_receipt(self, *, has_ended: bool) -> Receipt:
         return Receipt(self.permit.sid, self.permit.number, has_ended, self.move)

@@ -65,8 +65,8 @@ def read_owners(snapshot: Snapshot) -> Owners:
 
 
 def has_records(snapshot: Snapshot) -> bool:
-    """Whether the cluster keeps owner records."""
-    return previous_release.is_excluded(snapshot[FORMAT_KEY].value)
+    """Whether the cluster keeps owner records. Once it does, not even the loss of its format ends that."""
+    return snapshot[OWNERS].value is not None or previous_release.is_excluded(snapshot[FORMAT_KEY].value)
 
 
 def _list_members(snapshot: Snapshot) -> list[str]:
@@ -192,7 +192,7 @@ class _Case(Struct):
         return homes is not None and self.sid not in homes
 
     def is_among(self, evidence: Mapping[str, int]) -> bool:
-        return evidence.get(self.sid) == self.record.since
+        return evidence.get(self.sid) == self.record.since != 0
 
     def assign(self, node: str) -> None:
         self.record = OwnerRecord(self.record.state, node, since=self.planner.snapshot.revision + 1)

@@ -35,9 +35,15 @@ class EndSearches:
         self._monitor_s = monitor_s
         self._began_s: dict[str, float] = {}
         self._pending: set[str] = set()
+        self._retried_s = -inf
 
     def run(self, duties: NodeDuties, services: LocalServices, now_s: float) -> RequestGenerator[None]:
         """Begin the searches that are due, and collect those that have ended."""
+        # The LRM's table tries to end the commands of an earlier process only until it has opened the watchdog.
+        is_retry_due = not self._interlock.has_predecessor_ended and now_s - self._retried_s >= self._monitor_s
+        if is_retry_due and self._interlock.is_guarding:
+            self._retried_s = now_s
+            yield from self._interlock.end_orphans()
         jobs = self._select(duties, services, now_s)
         if jobs or self._pending:
             self._pending.update(job.sid for job in jobs)

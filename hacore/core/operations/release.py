@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from hacore.core.operations.driver import Migratable, MoveFailedError, ServiceError
+from hacore.core.operations.driver import Lockable, Migratable, MoveFailedError, ServiceError
 from hacore.core.operations.host import ServerPorts, ServiceHost
 from hacore.core.operations.searches import is_found
 from hacore.core.operations.service import Service
@@ -25,6 +25,7 @@ def finish_stop(service: Service, job: Job, server_ports: ServerPorts, *, is_for
     else:
         pass_full_barrier(service.host, job, server_ports)
     service.host.started.remove(service.sid)
+    service.permit.is_stop_finished = True
 
 
 def move_away(service: Service, target: str) -> bool:
@@ -39,14 +40,15 @@ def move_away(service: Service, target: str) -> bool:
         return False
     if host.unflushed.has(sid):
         raise MoveFailedError("an earlier instance may have left writes", sid)
-    if host.started.has(sid) and not use.may_move(target):
-        raise MoveFailedError(f"this node has no permit to move it to {target}", sid)
-    use.move = "open"
-    try:
-        has_moved = driver.migrate(sid, service.config, target)
-    except MoveFailedError:
-        use.move = _judge_failure(service)
-        raise
+    with use.permits.changing(sid) as is_alone:
+        if not (is_alone and use.may_move(target)) and (host.started.has(sid) or not _is_all(service, "stopped")):
+            raise MoveFailedError(f"this node has no permit to move it to {target}", sid)
+        use.move = "open"
+        try:
+            has_moved = driver.migrate(sid, service.config, target)
+        except MoveFailedError:
+            use.move = _judge_failure(service)
+            raise
     if has_moved:
         host.started.remove(sid)
     else:
@@ -54,9 +56,13 @@ def move_away(service: Service, target: str) -> bool:
     return has_moved
 
 
+def _is_all(service: Service, state: str) -> bool:
+    return all(seen.state == state for seen in service.observe())
+
+
 def _judge_failure(service: Service) -> MoveResult:
-    """A move also fails if an earlier attempt has succeeded."""
-    return "failed" if all(seen.state == "running" for seen in service.observe()) else "unused"
+    """Return what a failed move shows. It also fails if an earlier attempt has succeeded."""
+    return "failed" if _is_all(service, "running") else "unused"
 
 
 def make_receipt(host: ServiceHost, job: Job, use: PermitUse) -> Receipt | None:
@@ -77,6 +83,8 @@ def _has_record(host: ServiceHost, sid: str) -> bool:
 
 def _is_absent(service: Service, use: PermitUse) -> bool:
     """Whether each part was just stopped, or is not found. It may run without a start by hacore."""
+    if use.stopped_parts and not use.is_stop_finished:  # a full disk may have prevented the start record
+        return False
     if use.stopped_parts.issuperset(part.sid for part in service.parts):
         return True
     return all(seen.state == "stopped" or seen.sid in use.stopped_parts for seen in service.observe())
@@ -91,4 +99,12 @@ def search_end(host: ServiceHost, job: Job, use: PermitUse) -> Receipt:
             if is_absent and _has_record(host, job.sid):
                 pass_full_barrier(host, job)
             has_ended = is_absent
+            if not is_absent and _has_stayed(Service(host, job.sid, job.config), job):
+                use.move = "failed"
     return use.make_receipt(has_ended=has_ended)
+
+
+def _has_stayed(service: Service, job: Job) -> bool:
+    """Whether the service runs here, and no other daemon continues a move of it."""
+    locks = (driver.find_lock(part.sid, part.config, job.released_by) for driver, part in service.select(Lockable))
+    return not any(locks) and _is_all(service, "running")

@@ -230,10 +230,11 @@ class Service:
 
         ``released_by`` is that of a :class:`Job`.
         """
-        with self.permit.permits.starting(self.sid) as is_permitted:
-            if not is_permitted:
+        with self.permit.permits.changing(self.sid):
+            if not self.permit.permits.may_start(self.sid):
                 raise StartRefusedError("this node has no permit to start it", part.sid)
             self.permit.stopped_parts.discard(part.sid)
+            self.permit.is_stop_finished = False
             self.is_stop_verified = False
             self._start_recorded(part, released_by)
 
