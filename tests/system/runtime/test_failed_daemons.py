@@ -3,6 +3,7 @@
 import os
 import signal
 from collections.abc import Iterator
+from math import inf
 
 import pytest
 
@@ -38,6 +39,7 @@ def test_paused_master_is_replaced_and_changes_nothing(cluster: ProcessCluster) 
     new, taken_s = cluster.master(), now_s()
     assert new.token == old.token + 1
     cluster.wait_for("the new master to write", lambda: cluster.status().master == new.owner)
+    replaced_revision = cluster.read().revision
     cluster.resume(crm)
 
     def since() -> list[Event]:
@@ -49,6 +51,8 @@ def test_paused_master_is_replaced_and_changes_nothing(cluster: ProcessCluster) 
     wrote = [line for line in lines[:end] if line.get("request") == "Transact" and line["t"] > taken_s]
     heartbeats = {f"heartbeat/{old.owner}", f"heartbeat/{old.owner}/crm"}  # every CRM writes its own
     wrote = [line for line in wrote if not line["writes"].keys() <= heartbeats]
+    # The pause may have come between a commit and its line in the trace.
+    wrote = [line for line in wrote if line["answer"].get("Committed", {}).get("revision", inf) > replaced_revision]
     assert wrote, "it has tried"
     assert [line["answer"] for line in wrote if "Conflict" not in line["answer"]] == []
     assert (cluster.master().owner, cluster.master().token) == (new.owner, new.token)
