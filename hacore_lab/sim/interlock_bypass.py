@@ -72,7 +72,7 @@ class _PermissiveNodeInterlock(NodeInterlock):
     def __init__(self, node: str, timing: Timing, _: object) -> None:
         super().__init__(node, timing, _TABLES)
         self.ownership = _UnrecordedOwnership(node, OWNER)
-        self._has_predecessor_ended = True
+        self.has_predecessor_ended = True
 
     @property
     def is_clear(self) -> bool:

@@ -31,7 +31,7 @@ class _PermitChecker(LineChecker):
     may_be_confirmed: bool
     """Whether the store has confirmed a write of the records, or that line may have been lost."""
     has_records: bool = False
-    """Whether the last read has shown a format with owner records."""
+    """Whether the last read has shown owner records, or a format that has them."""
     writes: list[Line] = []
     """The last confirmed write of the records, and the later ones without an answer."""
     read: tuple[JSON, Line] | None = None
@@ -47,8 +47,8 @@ class _PermitChecker(LineChecker):
 
     def _record_read(self, line: Line) -> None:
         documents = line.answer("Snapshot")["documents"]
-        self.has_records = is_excluded(documents.get(FORMAT_KEY, {}).get("value"))
         owners = documents.get(OWNERS, {}).get("value")
+        self.has_records = owners is not None or is_excluded(documents.get(FORMAT_KEY, {}).get("value"))
         is_counting = isinstance(owners, dict) and owners.get("awaited") == []
         self.read = (owners, line) if is_counting else None
 

@@ -66,7 +66,7 @@ class DocumentMapper:
             "target": {(s,): record.target or None for s, record in records},
             "acknowledged": {(s,): record.generation for s, record in records},
             "published_outcome": {(s,): lrms[it.node].get_answer(it.request_id).result or "none" for s, it in records},
-            "named_holder": {(s,): lrms[it.node].get_answer(it.request_id).holder for s, it in records},
+            "named_holder": {(s,): lrms[it.node].get_answer(it.request_id).holder or None for s, it in records},
             "registered": {(s,): s.startswith("guest:") for s in {*status.services, *resources_of(snapshot)}},
             "arrived": {(s,): record.arrived for s, record in records},
             "followed": {(s,): record.followed for s, record in records},

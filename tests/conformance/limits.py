@@ -14,6 +14,11 @@ def _works_only_without_records(found: Disagreement) -> bool:
     return bool(jobs) and jobs.keys().isdisjoint(found.state.domains["Service"])
 
 
+def _waits_only_for_the_interlock(found: Disagreement) -> bool:
+    lrm = found.monitor.machine
+    return not (lrm.services.running or lrm.interlock.may_close)
+
+
 def _is_only_part_stopped(found: Disagreement) -> bool:
     is_group = found.monitor.machine.supervisor.service.is_group
     return not is_group and found.get("part") in {"stopping", "stopped"}
@@ -39,6 +44,11 @@ DIFFERENCES = (
         "A worker outlasts the record of a service that is removed. In the model, each service has a record, and "
         "what a removed one has left is an unmanaged copy.",
         _works_only_without_records,
+    ),
+    Difference(
+        r"lrm\.WORKER_RUNNING is True",
+        "An LRM also waits until the interlock has verified the end of its services, or has frozen their records.",
+        _waits_only_for_the_interlock,
     ),
     Difference(
         r"collect (\w+): outcome is none, not \1",

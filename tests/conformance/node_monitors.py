@@ -6,10 +6,11 @@ from dataclasses import replace
 from math import inf
 from typing import Any
 
-from hacore.core.documents.document_keys import lrm_key
+from hacore.core.documents.document_keys import STATUS, lrm_key
 from hacore.core.protocol.job_requests import CollectOutcomes, EndOrphans, Job, KillServices, Outcome, Purpose, Spawn
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.round_requests import RowFired
+from hacore.core.protocol.store_requests import Read
 from hacore.core.protocol.tables import lrm_table as protocol
 from hacore.core.protocol.tables import worker_table
 from hacore.core.protocol.watchdog_requests import (
@@ -77,6 +78,8 @@ class LrmMonitor(Monitor):
         self.apply_event("world.lrm_dies")
 
     def on_answer(self, request: Request[Any], answer: Any) -> None:
+        if isinstance(request, Read) and STATUS not in request.prefixes:
+            return  # only the interlock uses this read, to write the owner records again
         super().on_answer(request, answer)
         if isinstance(request, Spawn):
             self.jobs[request.job.sid] = request.job
