@@ -7,6 +7,7 @@ and each of its writes carries the changes of the owner records that this eviden
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import count
 
 from msgspec import Struct
 
@@ -53,8 +54,9 @@ class MasterInterlock:
         """The same, of the last read that was answered."""
         self.collected_s = 0.0
         """The clock after the last request for an extension was collected."""
-        self._unanswered: dict[tuple[str, int], list[PowerEvidence]] = {}
-        """By node and revision of its lock: the power-offs without an outcome, the oldest first."""
+        self._unanswered: dict[int, PowerEvidence] = {}
+        """By the number of each power-off without an outcome."""
+        self._numbers = count()
         self._off: dict[str, PowerEvidence] = {}
         self._plan: tuple[object, RecordChange | None] = None, None
         """The last result of :meth:`find_record_change`, after its inputs."""
@@ -105,21 +107,25 @@ class MasterInterlock:
     def power_off(self, node: str, until_s: float, levels: JSON) -> RequestGenerator[None]:
         """Have the node's devices switch it off."""
         evidence = self._describe_node(node)
-        self._unanswered.setdefault((node, evidence.revision), []).append(evidence)
-        yield PowerOff(node, evidence.revision, until_s, levels)
+        number = next(self._numbers)
+        self._unanswered[number] = evidence
+        yield PowerOff(node, evidence.revision, until_s, levels, number)
 
     def collect_power_outcomes(self) -> RequestGenerator[tuple[PowerOutcome, ...]]:
         outcomes = yield from ask(CollectPowerOutcomes())
         for outcome in outcomes:
-            key = outcome.target, outcome.revision
-            if requests := self._unanswered.get(key):
-                # An outcome does not show which request it answers, so it counts for the oldest, and that one stays.
-                if outcome.off and self._snapshot[agent_lock_key(outcome.target)].revision == outcome.revision:
-                    self._off[outcome.target] = requests[0]
-                requests.pop()
-                if not requests:
-                    del self._unanswered[key]
+            evidence = self._unanswered.pop(outcome.number, None)
+            if evidence and outcome.off:
+                self._add_evidence(outcome.target, evidence)
         return outcomes
+
+    def _add_evidence(self, node: str, evidence: PowerEvidence) -> None:
+        """Keep what is still valid. A late outcome must not displace a newer one."""
+        if evidence.revision != self._snapshot[agent_lock_key(node)].revision:
+            return
+        known = self._off[node].stays if self._is_off(node) else {}
+        newer = {sid: since for sid, since in evidence.stays.items() if since > known.get(sid, 0)}
+        self._off[node] = PowerEvidence(evidence.revision, {**known, **newer})
 
     def accept_confirmation(self, node: str) -> None:
         """Treat the node as off, if an operator or a takeover has confirmed that at this revision of its lock."""
@@ -129,7 +135,7 @@ class MasterInterlock:
             case {"queue": list(queue)} if any(_split_command(command) == words for command in queue):
                 queued = self._snapshot[COMMANDS].revision
                 earlier = {sid: since for sid, since in evidence.stays.items() if since <= queued}
-                self._off[node] = PowerEvidence(evidence.revision, earlier)
+                self._add_evidence(node, PowerEvidence(evidence.revision, earlier))
 
     def _describe_node(self, node: str) -> PowerEvidence:
         own = records.read_owners(self._snapshot).select(node)

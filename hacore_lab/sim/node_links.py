@@ -119,7 +119,8 @@ class FenceDevices(Struct):
             yield sim.rng.uniform(0, MAX_STATUS_S)
         if process.alive:
             level = 1 if was_on and not reason else 0
-            process.power_outcomes.append(PowerOutcome(node.name, request.revision, not reason, reason, level))
+            outcome = PowerOutcome(node.name, request.revision, not reason, reason, level, request.number)
+            process.power_outcomes.append(outcome)
             sim.wake(process)
 
     def collect_outcomes(self, process: SimProcess, _: CollectPowerOutcomes) -> object:

@@ -72,8 +72,11 @@ def make_receipt(host: ServiceHost, job: Job, use: PermitUse) -> Receipt | None:
     has_ended = False
     # The records are read after the revocation, because a start writes them while it is in progress.
     if use.permits.revoke(use.permit) and not _has_record(host, job.sid):
-        with suppress(Exception):  # whatever it is, the service may run, and the worker must deliver its outcome
-            has_ended = _is_absent(Service(host, job.sid, job.config, job.holds, job.unrelated), use)
+        try:
+            with suppress(ServiceError):  # the worker's own probe reports that
+                has_ended = _is_absent(Service(host, job.sid, job.config, job.holds, job.unrelated), use)
+        except Exception as problem:  # a bug in a plug-in must not withhold the worker's outcome
+            host.report_problem(job.sid, problem)
     return use.make_receipt(has_ended=has_ended)
 
 

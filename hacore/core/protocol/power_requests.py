@@ -38,11 +38,13 @@ class PowerOff(Request[None]):
 
     target: str
     revision: int
-    """The revision of the target's lock, read before this request. It identifies this fencing."""
+    """The revision of the target's lock, read before this request."""
     until_s: float
     levels: JSON
     """The node's devices, as in the settings: levels to try in order; all devices of a level must report off. They may
     contain passwords, so they are never logged."""
+    number: int = 0
+    """Identifies this request. A node may be powered off twice at one revision, for a service that has come since."""
 
 
 class PowerOutcome(Immutable):
@@ -55,6 +57,8 @@ class PowerOutcome(Immutable):
     """Why the node is not verified to be off."""
     level: int = 0
     """The level of the devices that have cut the power, from 1; 0 if the node was off already, or may be on."""
+    number: int = 0
+    """That of the request."""
 
 
 class CollectPowerOutcomes(Request[tuple[PowerOutcome, ...]]):

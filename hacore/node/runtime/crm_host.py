@@ -295,10 +295,11 @@ class FencingWorkers:
         monitors = [monitor for monitor in self._monitors if monitor.target == request.target]
         were_on = [monitor.device for monitor in monitors if self._has_been_on(monitor)]
         finding = power_off(request.levels, request.until_s, were_on)
-        return PowerOutcome(request.target, request.revision, off=True, level=finding.level)
+        return PowerOutcome(request.target, request.revision, off=True, level=finding.level, number=request.number)
 
     def _fail(self, request: PowerOff, problem: BaseException) -> PowerOutcome:
-        return PowerOutcome(request.target, request.revision, off=False, reason=_explain_failure(problem))
+        reason = _explain_failure(problem)
+        return PowerOutcome(request.target, request.revision, off=False, reason=reason, number=request.number)
 
 
 def _explain_failure(problem: BaseException) -> str:
