@@ -8,13 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from typing import Any
 from unittest.mock import patch
+
+from msgspec.structs import replace
 
 from hacore.core.daemons import crm, lrm
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import Job, Permit
 from hacore.core.protocol.notation import state_row
-from hacore.core.protocol.requests import RequestGenerator
+from hacore.core.protocol.requests import JSON, RequestGenerator
+from hacore.core.protocol.store_requests import Document, Transact
 from hacore.core.protocol.table import ALWAYS, Action, Fact, Row, Table
 from hacore.interlock import lease_table, lock_table
 from hacore.interlock.master_interlock import MasterInterlock
@@ -57,6 +61,17 @@ _LOCK = _grant_all(
 _TABLES = {_LEASE.name: _LEASE, _LOCK.name: _LOCK}
 
 
+def _check_only(checks: Mapping[str, int], requests: RequestGenerator[bool]) -> RequestGenerator[bool]:
+    """Pass the requests on, but let their transaction have only these conditions, and none of the interlock's own."""
+    answer = None
+    while True:
+        try:
+            request = requests.send(answer)
+        except StopIteration as end:
+            return bool(end.value)
+        answer = yield replace(request, checks=checks) if isinstance(request, Transact) else request
+
+
 class _UnrecordedOwnership(Ownership):
     """Permits each job everything."""
 
@@ -81,10 +96,24 @@ class _PermissiveNodeInterlock(NodeInterlock):
     def end_orphans(self) -> RequestGenerator[None]:
         return self.kill.end_orphans()
 
+    def hold_lock(
+        self, basis: Document, checks: Mapping[str, int], *more: Any, **options: Any
+    ) -> RequestGenerator[bool]:
+        return _check_only(checks, super().hold_lock(basis, checks, *more, **options))
+
+    def release_lock(self, checks: Mapping[str, int]) -> RequestGenerator[bool]:
+        return _check_only(checks, super().release_lock(checks))
+
 
 class _PermissiveMasterInterlock(MasterInterlock):
     def __init__(self, node: str, timing: Timing, _: object) -> None:
         super().__init__(node, timing, _TABLES)
+
+    def fence(self, node: str, checks: Mapping[str, int]) -> RequestGenerator[bool]:
+        return _check_only(checks, super().fence(node, checks))
+
+    def write(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> RequestGenerator[bool]:
+        return _check_only(checks, super().write(checks, writes))
 
     def find_record_change(self) -> None:
         return None

@@ -5,8 +5,8 @@ recorded facts, and lead to the recorded state. If a fact depends on what was re
 row. The row's effect must follow, and no other. A master's decisions must be a chain of rows from the documents that it
 read to those that it writes.
 
-The tables of the interlock record no rows. So one effect belongs to no row: after a read, an LRM may write the owner
-records, and nothing else.
+The tables of the interlock record no rows. So two effects belong to no row. After a read, an LRM may write the owner
+records, and nothing else. It may also try again to end the commands of an earlier process, until that has succeeded.
 """
 
 from __future__ import annotations
@@ -314,6 +314,9 @@ class TableChecker(_RowChecker):
     """When it has first read that one."""
     fresh_heartbeat_s: float = inf
     """That of the process's timing; inf if the trace lacks it."""
+    needs_reset: bool = False
+    """Whether an LRM's last search has found a reason for a reset."""
+    has_predecessor_ended: bool = False
 
     def follow(self, line: Line) -> None:
         is_in_batch = self.may_spawn_more
@@ -322,17 +325,28 @@ class TableChecker(_RowChecker):
             self.may_spawn_more = line.request == "Spawn" and line["job"]["state"] != "migrate"
         if line.daemon == "lrm" and OWNERS in line.writes:
             self._check_owners_write(line)
-        elif line.request in EFFECT_REQUESTS:
+        elif line.request in EFFECT_REQUESTS and not self._is_retry_for_orphans(line):
             if not (self.may_lack_lines or (is_in_batch and self.may_spawn_more) or self._is_unguarded_stop(line)):
                 self._check_effect(line)
             self.may_lack_lines = False
         elif line.row or line.request in READ_REQUESTS or line.event == "watchdog_state":
             self._check_missing_effect()
             self.has_read |= line.request in READ_REQUESTS
+        self._follow_predecessor(line)
         if line.read_revision >= 0 and line.daemon == "crm":
             self._follow_heartbeat(line)
         if line.row:
             self._check_row(line)
+
+    def _follow_predecessor(self, line: Line) -> None:
+        if line.request == "FindResetReasons":
+            self.needs_reset = bool(line["answer"])
+        elif line.request == "EndOrphans":
+            self.has_predecessor_ended = line["answer"] is True and not self.needs_reset
+
+    def _is_retry_for_orphans(self, line: Line) -> bool:
+        is_after_read = self.has_read and not self.pending_row
+        return line.request == "EndOrphans" and is_after_read and not self.has_predecessor_ended
 
     def _check_owners_write(self, line: Line) -> None:
         if not self.has_read:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any
 
@@ -26,6 +27,7 @@ from hacore.interlock.lease import Lease
 from hacore.interlock.master_interlock import MasterInterlock
 from hacore.interlock.multiplexer import WatchdogMux
 from hacore.interlock.node_interlock import NodeInterlock
+from hacore_lab.sim.interlock_bypass import without_interlock
 from tests.conformance import scenarios
 from tests.conformance.compared_run import compare_run
 from tests.conformance.comparison import Comparison, DisagreementError
@@ -41,6 +43,8 @@ class PlantedBug:
     message: str
     scenario: Callable[[scenarios.ComparedCluster], None] | None = None
     """None: random runs."""
+    is_masked: bool = False
+    """Whether the interlock makes up for the bug, so that only daemons without it disagree with the model."""
 
     def run(self) -> None:
         if self.scenario:
@@ -129,6 +133,7 @@ BUGS = {
         "{}",
         "crm.AGENT_LOCK_SEEN is True",
         scenarios.renew_during_fencing,
+        is_masked=True,
     ),
     "power-off outlasts a renewal": PlantedBug(
         Crm._power_off_revision,
@@ -136,6 +141,7 @@ BUGS = {
         "return {} and {",
         "crm.LOCK_UNTOUCHED is True",
         scenarios.renew_after_power_off,
+        is_masked=True,
     ),
     "late publication is not checked": PlantedBug(
         Lrm._status_unchanged,
@@ -175,10 +181,11 @@ BUGS = {
     ),
     "kill leaves a service out": PlantedBug(
         NodeDuties.kill_jobs,
-        "in sids if",
-        "in sids[1:] if",
+        ".union(owned))",
+        ".union(owned))[1:]",
         "lrm.lost.kill: runs is True, not False",
         scenarios.cut_off_node,
+        is_masked=True,
     ),
     "further starts of a batch are only checks": PlantedBug(
         JobQueue._list_batch,
@@ -222,7 +229,7 @@ BUGS = {
         PartMachine.are_earlier_ready, "part.is_up and ", "", "part.EARLIER_READY is True", scenarios.repair_group
     ),
     "start of a member is not recorded": PlantedBug(
-        Service.start_part,
+        Service._start_recorded,
         "started.write_part(part)",
         "pass",
         "world.start_done: record is False, not True",
@@ -247,5 +254,5 @@ BUGS = {
 )
 def test_planted_bug_disagrees_with_the_model(bug: PlantedBug, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bug.function, "__code__", compile_changed(bug.function, bug.old, bug.new))
-    with pytest.raises(DisagreementError, match=bug.message):
+    with without_interlock() if bug.is_masked else nullcontext(), pytest.raises(DisagreementError, match=bug.message):
         bug.run()

@@ -11,7 +11,7 @@ from hacore.core.protocol.table import Table
 from model_check.checks.runner import CheckRun, Job
 from model_check.report.outcome import Check, Verdict
 from tools.table_edits.__main__ import main
-from tools.table_edits.edit_simulation import Effect, observe_steps, record_run, simulate_edit
+from tools.table_edits.edit_simulation import Effect, choose_runs, observe_steps, record_run, simulate_edit
 from tools.table_edits.hazards import HAZARDS, HazardRun
 from tools.table_edits.judge import check_edits, list_edits
 
@@ -24,7 +24,7 @@ def test_simulator_runs_a_variant_of_each_table() -> None:
     used: set[Table] = set()
     with observe_steps(lambda table, *_: used.add(table)):
         for hazard in ("moves to copies", "replicas", "disarming", "pair"):
-            HazardRun(hazard, 1).run(variants)
+            HazardRun(hazard, 1, has_interlock=True).run(variants)
     assert used == {*variants.values()}
 
 
@@ -49,6 +49,12 @@ def test_effects_are_told_apart(name: str, effect: Effect, cause: str) -> None:
     [edit] = list_edits([name])
     result = simulate_edit(edit, [record_run(HazardRun("moves to copies", seed)) for seed in range(2)], 2)
     assert (result.effect, result.cause) == (effect, cause)
+
+
+def test_edit_of_the_interlock_is_simulated_with_it() -> None:
+    [edit] = list_edits(["owner.free.take: does not TAKE_RECORD"])
+    recordings = [record_run(HazardRun("moves to copies", 0, has_interlock)) for has_interlock in (False, True)]
+    assert choose_runs(edit, recordings) == recordings[1:]
 
 
 def run_job(directory: Path, check: str, *options: str) -> int:

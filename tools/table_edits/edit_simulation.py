@@ -2,6 +2,8 @@
 
 Each run is recorded once with hacore's own tables: the state and the true facts of each step. A run is the same with an
 edited table until the first step at which that table decides otherwise. So a run without such a step can be left out.
+
+The protocol between CRM and LRM must be safe by itself, so only edits of the interlock's own tables run with it.
 """
 
 from __future__ import annotations
@@ -17,8 +19,12 @@ from unittest.mock import patch
 from msgspec import Struct
 
 from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.properties import NEVER_REFUSED
 from hacore.core.protocol.state_machine import Stepper
 from hacore.core.protocol.table import CompiledTable, Fact, Table
+from hacore.interlock.lease_table import LEASE
+from hacore.interlock.lock_table import LOCK
+from hacore.interlock.owner_table import OWNER
 from hacore_lab.sim.faults.campaign import OPERATION_PROPERTIES
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
 from hacore_lab.table_stepper import TableStepper
@@ -98,8 +104,13 @@ def record_run(run: HazardRun) -> Recording:
     return Recording(run, dict(steps))
 
 
+def needs_interlock(edit: Mutant) -> bool:
+    return edit.table.name in {LEASE.name, LOCK.name, OWNER.name}
+
+
 def choose_runs(edit: Mutant, recordings: Sequence[Recording]) -> list[Recording]:
     """Return the runs in which the edit makes a difference: first the best of each hazard, then the second best."""
+    recordings = [recording for recording in recordings if recording.run.has_interlock == needs_interlock(edit)]
     differences = {recording.run: recording.count_differences(edit) for recording in recordings}
     by_hazard = defaultdict[str, list[Recording]](list)
     for recording in sorted(recordings, key=lambda recording: differences[recording.run], reverse=True):
@@ -141,7 +152,7 @@ def simulate_edit(edit: Mutant, recordings: Sequence[Recording], max_runs: int) 
         try:
             _run_with_limit(recording, {**TABLES, edit.table.name: edit.table})
         except ViolationError as violation:
-            if violation.name not in OPERATION_PROPERTIES:
+            if violation.name not in {*OPERATION_PROPERTIES, NEVER_REFUSED.name}:
                 return SimulatedEdit(edit.name, Effect.UNSAFE, violation.name, f"{recording.run}: {violation}")
         except (ConvergenceError, _StepLimitError):
             continue

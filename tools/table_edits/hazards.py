@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from functools import partial
 from random import Random
 from typing import Any, NamedTuple
@@ -16,6 +17,7 @@ from hacore_lab.sim.faults.fault_actions import MIRRORED_SID
 from hacore_lab.sim.faults.fault_injection import TIMING, FaultInjector, FaultRun
 from hacore_lab.sim.faults.member_faults import PAIR_FAULTS, MemberFaultRun
 from hacore_lab.sim.faults.member_sequences import MemberSequenceRun
+from hacore_lab.sim.interlock_bypass import without_interlock
 from hacore_lab.sim.simulator_core import Task
 
 FAULTS_S = 40.0
@@ -138,14 +140,16 @@ HAZARDS: Mapping[str, Callable[..., FaultRun]] = {
 class HazardRun(NamedTuple):
     hazard: str
     seed: int
+    has_interlock: bool = False
 
     def __str__(self) -> str:
         return f"{self.hazard}, seed {self.seed}"
 
     def run(self, tables: Mapping[str, Table]) -> None:
         """Run the real daemons with these tables. Raises ViolationError, or whatever the daemons raise."""
-        run = HAZARDS[self.hazard](self.seed, tables=tables)
-        run.run(converge=isinstance(run, MemberFaultRun))  # the return of lost machines is a hazard, too
+        with nullcontext() if self.has_interlock else without_interlock():
+            run = HAZARDS[self.hazard](self.seed, tables=tables)
+            run.run(converge=isinstance(run, MemberFaultRun))  # the return of lost machines is a hazard, too
 
 
 def list_hazard_runs() -> Sequence[HazardRun]:

@@ -14,7 +14,7 @@ import msgspec
 from hacore.core.protocol.catalog import TABLES, export
 from model_check.mutants.operators import Mutant, mutate_table
 from tools.table_edits.edit_check import CheckedEdit, check_edit
-from tools.table_edits.edit_simulation import SimulatedEdit, record_run, simulate_edit
+from tools.table_edits.edit_simulation import SimulatedEdit, needs_interlock, record_run, simulate_edit
 from tools.table_edits.hazards import HazardRun
 
 EDIT_KINDS = ("does not", "without", "given without", "leads to", "left out")
@@ -36,11 +36,11 @@ def simulate_edits(
     results = _read_results(directory / SIMULATED_FILE, SimulatedEdit)
     due = [edit for edit in edits if edit.name not in results]
     recordings = []
-    for run in runs:
-        if due:
+    for has_interlock in sorted(set(map(needs_interlock, due))):
+        for run in runs:
             if run.seed == 0:
                 print(f"recording hacore's own tables: {run.hazard}", flush=True)
-            recordings.append(record_run(run))
+            recordings.append(record_run(run._replace(has_interlock=has_interlock)))
     for number, edit in enumerate(due, 1):
         result = results[edit.name] = simulate_edit(edit, recordings, max_runs)
         _append_result(directory / SIMULATED_FILE, result)
