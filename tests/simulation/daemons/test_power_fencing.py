@@ -10,6 +10,7 @@ import pytest
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.power_switching import PowerOffs
 from hacore.core.protocol.power_requests import PowerOff
+from hacore.core.protocol.properties import RUNS_WHERE_RECORDED
 from hacore.core.protocol.tables import crm_table
 from hacore_lab.sim import node_links
 from hacore_lab.sim.node_links import MAX_STATUS_S, MAX_SWITCH_S, FenceDevices, fencing_setting
@@ -146,6 +147,7 @@ def test_late_power_off_answer_is_ignored(trusts_stale_answers: bool) -> None:
 def test_false_power_off_answer_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """The device reports off while the node is on. Nothing can prevent the violation, but the simulation detects it."""
     cluster, _, name = start_with_devices("works")
+    cluster.sim.checker.disabled_properties = frozenset({RUNS_WHERE_RECORDED})  # an earlier sign of the violation
     monkeypatch.setattr(FenceDevices, "_switch_off", lambda *_: None)
     monkeypatch.setattr(node_links, "explain_remaining_power", lambda _: "")
     cluster.cut(name)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from hacore.core.documents.resources import Resource
-from hacore.core.protocol.properties import FENCE_BEFORE_RECOVER, SERVICES_GUARDED
+from hacore.core.protocol.properties import FENCE_BEFORE_RECOVER, RUNS_WHERE_RECORDED, SERVICES_GUARDED
 from hacore_lab.sim.node_state import Node
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.tracing import traced_in_long_tests
@@ -18,7 +18,7 @@ pytestmark = traced_in_long_tests
 
 def check_runs_twice(cluster: SimulatedCluster, sid: str) -> None:
     """Run until the service runs on two nodes; earlier signs of the violation are ignored."""
-    cluster.sim.checker.disabled_properties = frozenset({FENCE_BEFORE_RECOVER, SERVICES_GUARDED})
+    cluster.sim.checker.disabled_properties = frozenset({FENCE_BEFORE_RECOVER, RUNS_WHERE_RECORDED, SERVICES_GUARDED})
     with violates(f"SingleOwner: {sid} runs on"):
         cluster.run(120)
 

@@ -49,7 +49,7 @@ def lose_writes(sim: Simulator) -> None:
 
 
 def slow_down_store(sim: Simulator) -> None:
-    sim.latency_s = 0.2
+    sim.latency_s = 0.3
 
 
 FAULTS: dict[str, Action] = {

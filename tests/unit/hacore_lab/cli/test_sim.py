@@ -175,12 +175,12 @@ lrm = LRM.replace_rows({"lrm.active.confirmed": (LRM.copy_row("lrm.active.confir
 
 
 def test_faults_find_a_changed_row(tmp_path: Path) -> None:
-    """An LRM that takes any answer as a success prevents a watchdog reset while its lock expires."""
+    """An LRM that takes any answer as a success asks for a deadline that the interlock refuses."""
     path = tmp_path / "mine.py"
     path.write_text(CHANGED_TABLE_SOURCE)
     args = ("faults", "--nodes", 2, "--services", 2, "--kind", "cut", "--tables", path)
     (failure,) = ask(CampaignReport, 12, "sim", *args, "--seed", 22).failures
-    assert (failure.seed, failure.kind, failure.name) == (22, "safety", "FenceBeforeRecover")
+    assert (failure.seed, failure.kind, failure.name) == (22, "safety", "NeverRefused")
     run(0, *args[:-2], "--seed", 22)
     path.write_text("lrm = 1")
     assert "contains no tables" in run(1, *args)
