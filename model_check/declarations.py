@@ -414,6 +414,43 @@ _WATCHDOG = (
     Irrelevant("It only informs operators.", "REPORT_CLIENTS"),
 )
 
+_LEASE = (
+    Modelled(
+        "The interlock's model has the watchdog, the confirmed lock, the peers, the permits, and what is at risk.",
+        """OPEN_ASKED RESUME_ASKED FEED_ASKED EXTENSION_ASKED KILL_ASKED CLOSE_ASKED NOTHING_INHERITED
+        DEADLINE_INHERITED DEADLINE_FED KILL_VERIFIED LOCK_RENEWED ALL_AGREED NOTHING_AT_RISK SEND_OPEN SEND_RESUME
+        SEND_FEED SEND_EXTENSION SEND_CLOSE KILL_ALL""",
+    ),
+    Safeguard(
+        "Pending writes",
+        "In the model, each verification and kill checks this again. The code may rely on the check before a resume.",
+        permissions="PREDECESSOR_ENDED",
+    ),
+)
+
+_LOCK = (
+    Modelled(
+        "The interlock's model has the locks, their late writes, their expiry, and power-offs.",
+        """HOLD_ASKED RELEASE_ASKED FENCING_ASKED UNFENCING_ASKED LEASE_CLEAR LEASE_EXPIRED OFF_SINCE_WRITE WRITE_HELD
+        WRITE_RELEASED WRITE_FENCING WRITE_UNFENCED""",
+    ),
+    Safeguard("Store", "The model has no invalid lock, which may be one of fencing.", permissions="HELD_BY_NODE"),
+)
+
+_OWNER = (
+    Modelled(
+        "The interlock's model has the record, its late writes, the evidence, the permits, and any wishes of an LRM.",
+        """UNMANAGED MINE MOVING OWNER_FENCED GUARDING OWNER_OFF ENDED_HERE STAYED_HERE RUN_WANTED MOVE_WANTED
+        CLOSE_WANTED RESERVE TAKE_RECORD OFFER WITHDRAW_OFFER PASS_TO_TARGET ALLOW_START ALLOW_MOVE""",
+    ),
+    Safeguard(
+        "Facts and actions",
+        "In the model, the records count. So the rows that overrule a record are outside the proof.",
+        hazards="COUNTING",
+        actions="REPORT_OVERRULED",
+    ),
+)
+
 DECLARATIONS: dict[str, tuple[Declaration, ...]] = {
     "crm": _CRM,
     "lrm": _LRM,
@@ -428,6 +465,9 @@ DECLARATIONS: dict[str, tuple[Declaration, ...]] = {
     "replica": _REPLICA,
     "takeover": _TAKEOVER,
     "watchdog": _WATCHDOG,
+    "lease": _LEASE,
+    "lock": _LOCK,
+    "owner": _OWNER,
 }
 """By table."""
 

@@ -9,7 +9,7 @@
 (* down, the agreement of all peers replaces a renewal. A power-off replaces the wait.  *)
 (*                                                                                      *)
 (* No step has to be taken: a process that is paused or cut off just takes none.        *)
-(* Left out are live moves, and changes of the peers: see README.md.                    *)
+(* Left out are changes of the peers: see README.md.                                    *)
 EXTENDS Naturals
 
 CONSTANTS Node,
@@ -160,11 +160,31 @@ Place == /\ record.state = "down"
 
 Freeze == record.state = "guarded" /\ WriteState("frozen")
 
-Next == \/ Tick \/ Recover \/ Place \/ Freeze
-        \/ \E n \in Node : \/ Arm(n) \/ Renew(n) \/ Feed(n) \/ GiveUp(n) \/ Close(n) \/ Release(n)
-                           \/ Adopt(n) \/ Spawn(n) \/ Start(n) \/ Stop(n) \/ ReportStop(n)
-                           \/ Ask(n) \/ (\E p \in Peer : Agree(p, n)) \/ Extend(n)
-                           \/ Crash(n) \/ PowerOff(n) \/ Fence(n) \/ Unfence(n)
+BasicNext == \/ Tick \/ Recover \/ Place \/ Freeze
+             \/ \E n \in Node : \/ Arm(n) \/ Renew(n) \/ Feed(n) \/ GiveUp(n) \/ Close(n) \/ Release(n)
+                                \/ Adopt(n) \/ Spawn(n) \/ Start(n) \/ Stop(n) \/ ReportStop(n)
+                                \/ Ask(n) \/ (\E p \in Peer : Agree(p, n)) \/ Extend(n)
+                                \/ Crash(n) \/ PowerOff(n) \/ Fence(n) \/ Unfence(n)
+
+-------------------------------------------------------------------------------
+(* The interlock, which enforces all this on each node, allows three more steps.        *)
+
+FeedAndKeep(n) ==  \* A renewal may be used again, and a request to the peers stay open.
+  CanMove(n, node[n].due) /\ Local(n, [node[n] EXCEPT !.reset = node[n].due + R, !.active = TRUE])
+
+ReportEnd(n) ==  \* An end that was verified counts without a watchdog, also for a frozen service.
+  record.home = n /\ node[n].service = "none" /\ WriteState("down")
+
+AfterArrival(old) ==  \* An earlier power-off still lets a master take the lock, but is no evidence for the service.
+  IF old.off THEN Written(old.owner, 0) ELSE old
+
+Arrive(n) ==  \* A live move or an operator brings the service to a node, which need not be guarded.
+  /\ record.state = "down" \/ node[record.home].service = "running"
+  /\ node' = [m \in Node |-> [node[m] EXCEPT !.service = IF m = n THEN "running" ELSE "none"]]
+  /\ lock' = [lock EXCEPT ![n] = AfterArrival(@)]
+  /\ record' = [state |-> "frozen", home |-> n]
+
+Next == BasicNext \/ \E n \in Node : FeedAndKeep(n) \/ ReportEnd(n) \/ Arrive(n)
 Spec == Init /\ [][Next]_vars
 
 -------------------------------------------------------------------------------

@@ -3,7 +3,7 @@
 (* step of Core, or changes nothing that Core has.                                      *)
 (*                                                                                      *)
 (* README.md lists the configurations in which TLC checks that. Live moves and changing *)
-(* peers are safe for further reasons, which Core does not state. For these, TLC checks *)
+(* peers are safe for reasons that Core!BasicNext does not state. For these, TLC checks *)
 (* only module Properties.                                                              *)
 EXTENDS HACluster
 
@@ -44,7 +44,7 @@ Core(s) == INSTANCE Core WITH
 
 (* Core(s)!Spec, in two parts, so that TLC can name the one that is violated.           *)
 CoreInit == \A s \in Service : Core(s)!Init
-CoreNext == [][\A s \in Service : UNCHANGED Core(s)!vars \/ Core(s)!Next]_vars
+CoreNext == [][\A s \in Service : UNCHANGED Core(s)!vars \/ Core(s)!BasicNext]_vars
 
 THEOREM Features \subseteq CoreFeatures => (Spec => CoreInit /\ CoreNext)
 ===============================================================================

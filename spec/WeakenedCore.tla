@@ -20,4 +20,6 @@ EndedIfFrozen == lock[record.home].owner = "fencing"
 AgreedByOne(n) == node[n].request.agreed # {}
 
 OffUnverified(n) == WriteLock(n, [lock[n] EXCEPT !.off = TRUE])
+
+OffOutlastsArrival(old) == old
 ===============================================================================

@@ -32,7 +32,9 @@ NOTHING_INHERITED = local_fact(
 DEADLINE_INHERITED = local_fact("DEADLINE_INHERITED", "The multiplexer has just passed on a deadline.")
 DEADLINE_FED = local_fact("DEADLINE_FED", "The multiplexer has just accepted the deadline for a write of the lock.")
 KILL_VERIFIED = local_fact(
-    "KILL_VERIFIED", "A kill has just ended all that is at risk, is verified, and is as good as a reset."
+    "KILL_VERIFIED",
+    "A kill has just ended all that is at risk, is verified, and is as good as a reset. The commands of earlier "
+    "processes had ended before it began.",
 )
 
 PREDECESSOR_ENDED = local_fact(

@@ -44,7 +44,7 @@ ENDED_HERE = local_fact(
     "left or can still start, and that its writes are flushed.",
 )
 STAYED_HERE = local_fact(
-    "STAYED_HERE", "Each permit for a move to the target has ended unused, or the last move is known to have failed."
+    "STAYED_HERE", "No move to the target has succeeded or can still succeed, not even one of an earlier process."
 )
 
 RUN_WANTED = local_fact("RUN_WANTED", "The LRM wants to run the service.")
@@ -60,7 +60,7 @@ REPORT_OVERRULED = local_action("REPORT_OVERRULED", "Report that the record woul
 ALLOW_START = local_action("ALLOW_START", "Once this view is confirmed, give permits to start the service.")
 ALLOW_MOVE = local_action("ALLOW_MOVE", "Once this view is confirmed, give permits to move it to the target.")
 
-LET_GO = MINE & ENDED_HERE & (MOVING | ~RUN_WANTED)
+LET_GO = MINE & ENDED_HERE
 
 
 def _overrule_row(state: str) -> Row:
@@ -99,7 +99,7 @@ OWNER = Table(
             PASS_TO_TARGET,
             why="it may have arrived, and only the target can guard it",
         ),
-        state_row("owner.guarded.release", LET_GO | OWNER_FENCED | OWNER_OFF, "free"),
+        state_row("owner.guarded.release", (LET_GO & ~RUN_WANTED) | OWNER_FENCED | OWNER_OFF, "free"),
         state_row("owner.guarded.forget", MINE & UNMANAGED, "absent", why="only its node knows that no permit follows"),
         _overrule_row("guarded"),
         state_row("owner.guarded.freeze", MINE & CLOSE_WANTED, "frozen"),
@@ -109,7 +109,7 @@ OWNER = Table(
         state_row("owner.guarded.stay", ALWAYS, "guarded"),
         state_row("owner.frozen.forget", UNMANAGED, "absent"),
         state_row("owner.frozen.pass_on", (LET_GO | OWNER_OFF) & MOVING, "frozen", PASS_TO_TARGET),
-        state_row("owner.frozen.release", LET_GO | OWNER_OFF, "free"),
+        state_row("owner.frozen.release", (LET_GO & ~RUN_WANTED) | OWNER_OFF, "free"),
         _overrule_row("frozen"),
         state_row("owner.frozen.guard", MINE & GUARDING & ~CLOSE_WANTED, "guarded"),
         state_row("owner.frozen.stay", ALWAYS, "frozen"),

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from time import perf_counter
 from typing import TYPE_CHECKING
@@ -29,6 +30,7 @@ from hacore_lab.cli.sim_commands import check_traces
 if TYPE_CHECKING:
     from model_check.checks.runner import Job, TableSource
     from model_check.mutants.runner import MutantResult
+    from model_check.proof.induction import Obligation, Prover
     from model_check.report.outcome import Check
     from model_check.wrong_protocols.wrong_protocol import WrongProtocol
 
@@ -360,7 +362,7 @@ def mutants(
       hacore protocol mutants power            those whose names begin like this
       hacore protocol mutants --row lrm.wait.take_lock
 
-    The catalogue is model_check/wrong_protocols/catalogue.py. The explorer searches for a shortest run that violates
+    The catalogue is in model_check/wrong_protocols/. The explorer searches for a shortest run that violates
     the property of each entry. Such a run kills the mutant, and shows why hacore has the safeguard. With a NAME, or the
     first parts of one, the command also prints the run.
 
@@ -462,11 +464,13 @@ def prove(
     Examples:
       hacore protocol prove              the whole proof: up to a few minutes
       hacore protocol prove lrm.wait crm.master.take_agent_lock
+      hacore protocol prove lease lock owner      the rows of the interlock
 
-    The model is generated from the tables. Each of its actions must preserve each invariant. Each such pair is an
-    obligation, which a solver (Z3) checks separately, assuming all invariants before the step. With ROWs, only actions
-    whose names begin with one of them are checked. A refuted obligation is shown with a state and a step that violates
-    it. Proofs are cached, so after a change of a row only the obligations that have changed are proved again.
+    Two models are generated from the tables: one of the cluster, and one of the interlock alone. Each action must
+    preserve each invariant of its model. Each such pair is an obligation, which a solver (Z3) checks separately,
+    assuming all invariants before the step. With ROWs, only actions whose names begin with one of them are checked. A
+    refuted obligation is shown with a state and a step that violates it. Proofs are cached, so after a change of a row
+    only the obligations that have changed are proved again.
 
     --smtlib also writes each obligation as a file that any SMT solver can check: it holds if the answer is `unsat`.
 
@@ -476,36 +480,47 @@ def prove(
         raise click.BadParameter(f"{smtlib} is not empty; name a new directory", param_hint="--smtlib")
 
     from model_check.background import collect_garbage_rarely
-    from model_check.cache import ResultCache
+    from model_check.checks.interlock import make_interlock_prover
     from model_check.checks.safeguards import check_safeguards
-    from model_check.proof.induction import prove_all
-    from model_check.proof.known_proofs import KnownProofs
-    from model_check.proof.smtlib import SmtLibWriter
     from model_check.proof.summary import ProofSummary, describe_obligation
     from model_check.proof.theorem import make_prover
 
     collect_garbage_rarely()
     started_s = perf_counter()
-    make = partial(make_prover, rows, timeout_s)
-    prover = make()
+    factories = [partial(make, rows, timeout_s) for make in (make_prover, make_interlock_prover)]
+    provers = {make: prover for make in factories if (prover := make()).model.actions}
     found = []
-    if len(prover.steps) == 1:
+    if not provers:
         raise click.ClickException(f"no action's name begins with {' or '.join(rows)}; see `hacore protocol tables`")
-    due = sum(map(len, prover.list_obligations().values()))
-    proved = KnownProofs(prover, ResultCache(not no_cache))
-    checked = proved.prove_missing() if proved.are_few_missing else prove_all(make, only=proved.missing)
-    writer = SmtLibWriter(prover, smtlib) if smtlib else None
+    due = sum(len(steps) for prover in provers.values() for steps in prover.list_obligations().values())
+    proofs = (_run_proof(make, prover, smtlib, use_cache=not no_cache) for make, prover in provers.items())
     with progress_bar(due) as advance:
-        for obligation in proved.complete(checked):
+        for obligation in chain.from_iterable(proofs):
             found.append(obligation)
-            if writer:
-                writer.write(obligation)
             if not is_json() and (obligation.verdict != "proved" or not (quiet or obligation.is_cached)):
                 print_fitted(f"{len(found) / due:4.0%}  {describe_obligation(obligation)}")
             advance(f"{len(found)} of {due}")
     summary = ProofSummary(rows, found, perf_counter() - started_s, check_safeguards(TABLES).problem)
     print_answer(summary.as_json(), [fit_lines(str(summary))])
     raise SystemExit(int(summary.verdict))
+
+
+def _run_proof(
+    make: Callable[[], Prover], prover: Prover, smtlib: Path | None, *, use_cache: bool
+) -> Iterator[Obligation]:
+    """Yield the obligations of a prover, and export them. ``make`` returns the same prover in another process."""
+    from model_check.cache import ResultCache
+    from model_check.proof.induction import prove_all
+    from model_check.proof.known_proofs import KnownProofs
+    from model_check.proof.smtlib import SmtLibWriter
+
+    proved = KnownProofs(prover, ResultCache(use_cache))
+    checked = proved.prove_missing() if proved.are_few_missing else prove_all(make, only=proved.missing)
+    writer = SmtLibWriter(prover, smtlib) if smtlib else None
+    for obligation in proved.complete(checked):
+        if writer:
+            writer.write(obligation)
+        yield obligation
 
 
 @protocol.command(short_help="Show the tables, or export them as JSON or TLA+.")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import cache, reduce
 
+from hacore import interlock
 from hacore.core.protocol import tables
 from hacore.core.protocol.catalog import flatten
 from hacore.core.protocol.table import And, Fact, FactSource, Guard, Not, Or, Table
@@ -13,7 +14,8 @@ from hacore.core.protocol.table import And, Fact, FactSource, Guard, Not, Or, Ta
 @cache
 def find_named_guards(table_name: str) -> dict[str, Guard]:
     """Return the guards that the table's module combines from facts and gives a name, such as CAN_DRAIN."""
-    module = getattr(tables, f"{table_name}_table", tables)
+    module_name = f"{table_name}_table"
+    module = getattr(interlock, module_name, None) or getattr(tables, module_name, tables)
     public = {name: value for name, value in vars(module).items() if not name.startswith("_")}  # _A looks like ~A
     return {name: value for name, value in public.items() if isinstance(value, And | Or | Not)}
 

@@ -16,6 +16,7 @@ from hacore.core.protocol.catalog import TABLES, declared_names, export
 from hacore.core.protocol.table import Table
 from model_check.background import background_pool, collect_garbage_rarely
 from model_check.cache import INPUT_DIRS, ResultCache, digest, digest_program
+from model_check.checks import interlock
 from model_check.checks.liveness import (
     check_liveness,
 )
@@ -40,6 +41,7 @@ from model_check.models.configs import (
     ModelConfig,
 )
 from model_check.models.fields import ClusterModel
+from model_check.models.interlock import config as interlock_configs
 from model_check.models.properties import list_formulas
 from model_check.mutants.configs import SMALL_CONFIGS
 from model_check.proof.formula_digest import digest_formulas
@@ -159,12 +161,26 @@ class CheckRun:
 
         yield Job("reachability", level, check_explorations)
         yield from map(self._explore_separate, TABLE_MODELS)
+        yield from self._list_interlock_jobs()
         for prop in liveness.QUICK_PROPERTIES if level is Level.QUICK else liveness.DEFAULT_PROPERTIES:
             yield Job("liveness", prop.name, partial(check_liveness, prop, loaded, self.results))
         yield Job(*PROOF, partial(check_proof, self.tables))
         if level is not Level.QUICK:
             yield from (Job("prove", it.name, partial(it.prove, loaded)) for it in TABLE_MODELS if it.proved_size)
             yield from self._list_own_jobs() if is_own else self._list_tlc_comparisons()
+
+    def _list_interlock_jobs(self) -> Iterator[Job]:
+        explorations = [
+            Job("explore", config.title, partial(interlock.explore_interlock, config, self._loaded, self.results))
+            for config in interlock_configs.SMALL_CONFIGS
+        ]
+
+        def check_explorations() -> Check:
+            return interlock.check_interlock_reachability([*map(self._finish, explorations)], self._loaded)
+
+        yield from explorations
+        yield Job("reachability", "interlock", check_explorations)
+        yield Job("prove", "interlock", partial(interlock.prove_interlock, self._loaded, self.results))
 
     def _list_own_jobs(self) -> Iterator[Job]:
         """Yield the slower jobs, most of which apply only to hacore's own tables."""
@@ -188,6 +204,9 @@ class CheckRun:
             return  # the specification describes hacore's steps, so it cannot judge new rows
         for config in LONG_REFINEMENT_CONFIGS if self.level is Level.LONG else REFINEMENT_CONFIGS:
             yield Job("refine", config.name, partial(check_refinement, config, self.tables), config)
+        is_long = self.level is Level.LONG
+        for small in interlock_configs.SMALL_CONFIGS if is_long else interlock_configs.DEFAULT_REFINEMENTS:
+            yield Job("refine", small.title, partial(interlock.check_interlock_refinement, small, self.tables))
 
     def _list_upgrade_jobs(self, old: TableSource) -> Iterator[Job]:
         configs = {
@@ -204,7 +223,12 @@ class CheckRun:
         yield from self._list_explorations(configs, old())
         for name, tables in (("watchdog old", old()), ("watchdog new", self._loaded)):
             yield Job("explore", name, partial(replace(WATCHDOG_MODEL, name=name).explore, tables, self.results))
+        yield Job("upgrade", "interlock", partial(self._prove_old_interlock, old))
         yield Job("upgrade", "invariants", partial(check_proof, self.tables, report, old))
+
+    def _prove_old_interlock(self, old: TableSource) -> Check:
+        """Prove that the old interlock keeps the invariant of the new one, so that any mixture of them does."""
+        return replace(interlock.prove_interlock(old(), self.results), group="upgrade")
 
     def _explore_separate(self, model: SeparateModel) -> Job:
         return Job("explore", model.name, partial(model.explore, self._loaded, self.results))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -16,6 +16,7 @@ from model_check.cache import ResultCache
 from model_check.checks.known_explorations import explore_once
 from model_check.explore import explore
 from model_check.explore.result import Exploration
+from model_check.language.expr import Expr
 from model_check.language.ground import GroundModel
 from model_check.language.model import Model
 from model_check.models import build_cluster_model
@@ -53,7 +54,8 @@ def explore_config(
     """Explore a configuration. A violation comes with a shortest run. With ``old``, some daemons run those tables."""
     model = build_checked_model(config, tables, old)
     check = Check("upgrade" if old else "explore", config.name, config.sentence, figures=config_figures(config))
-    return explore_model(check, model, tables, old, results, reaches=config.reaches, **options)
+    reaches = {name: REACHABILITY_PROPERTIES[name].formula(model) for name in config.reaches}
+    return explore_model(check, model, tables, old, results, reaches=reaches, **options)
 
 
 def explore_model(
@@ -63,7 +65,7 @@ def explore_model(
     old: Mapping[str, Table] | None,
     results: ResultCache | None,
     *,
-    reaches: Sequence[str] = (),
+    reaches: Mapping[str, Expr] = {},
     **options: Any,
 ) -> Check:
     """Explore a model, and add the result to the check that describes it.
@@ -72,7 +74,7 @@ def explore_model(
     ``reaches`` hold in some state. ``options`` are those of :func:`explore`.
     """
     ground = GroundModel(model)
-    sometimes = [ground.encode_expr(REACHABILITY_PROPERTIES[name].formula(model)) for name in reaches]
+    sometimes = [ground.encode_expr(formula) for formula in reaches.values()]
 
     def run() -> Check:
         found = explore(ground, deadlock=True, sometimes=sometimes, **options)
@@ -91,7 +93,7 @@ def explore_model(
         too_large = f"stopped at {found.distinct:,} states; take fewer nodes, faulty nodes or events"
         return done.judge(Verdict.BROKEN, "" if found.complete else too_large)
 
-    return explore_once(run, results, ground, sometimes, reaches, check)
+    return explore_once(run, results, ground, sometimes, list(reaches), check)
 
 
 def config_figures(config: ModelConfig) -> dict[str, Figure]:

@@ -25,7 +25,7 @@ from model_check.tla.tlc import OPTIONS_PATTERN, SPEC_DIR, identify_tlc
 from model_check.variant import as_variant, list_new_rows
 
 README_TEMPLATE = files("model_check.checks") / "tla_export.md.in"
-INCOMPLETE_MODULES = frozenset({"Refines", "TraceHACluster"})
+INCOMPLETE_MODULES = frozenset({"InterlockRefines", "Refines", "TraceHACluster"})
 """Modules of spec/ that cannot be parsed without generated ones."""
 
 

@@ -76,7 +76,7 @@ def check_refinement(config: ModelConfig, tables: TableSource) -> Check:
     if result.verdict is Tlc.OK:
         return check.judge(Verdict.NOT_PROVED, _explain_unreached(config, model, result.distinct))
     problem = "the specification does not allow the last step of this run; that alone does not make the step unsafe"
-    return check.judge(Verdict.NOT_PROVED, problem, _counterexample(result))
+    return check.judge(Verdict.NOT_PROVED, problem, convert_trace(result))
 
 
 def restrict_to_compared_runs(model: ClusterModel) -> None:
@@ -163,13 +163,14 @@ def check_spec(config: SpecConfig) -> Check:
     if must_fail:
         check.figures["breaks"] = must_fail
         problem = "" if result.violated_property == must_fail else f"{must_fail} should be broken, and is not"
-        return check.judge(Verdict.BROKEN, problem, _counterexample(result))
+        return check.judge(Verdict.BROKEN, problem, convert_trace(result))
     problem = "" if result.verdict is Tlc.OK else f"{result.violated_property or result.verdict} does not hold"
     verdict = Verdict.LIVENESS if result.verdict is Tlc.LIVENESS else Verdict.SAFETY
-    return check.judge(verdict, problem, _counterexample(result))
+    return check.judge(verdict, problem, convert_trace(result))
 
 
-def _counterexample(result: TlcResult) -> Violation:
+def convert_trace(result: TlcResult) -> Violation:
+    """Return the counterexample of TLC as steps with their changes."""
     steps, before = [], dict[str, str]()
     for number, step in enumerate(result.trace):
         changes = {name: (before.get(name, ""), text) for name, text in step.state.items() if before.get(name) != text}

@@ -62,6 +62,10 @@ def format_summary(checks: Sequence[Check], tables: Mapping[str, Table] = TABLES
         lines += ["Proved, for any number of nodes, services and masters:"]
         lines += [f"  - {prop.sentence}" for prop in (*SAFETY_PROPERTIES, *as_variant(tables).invariants)]
         lines += ["The proof rests on assumptions, which `hacore protocol prove --quiet` lists."]
+    if any((check.group, check.name) == ("prove", "interlock") for check in checks):
+        lines += [
+            "Proved of the interlock alone, whatever masters and LRMs ask of it: no service runs or writes twice."
+        ]
     if counts := [int(check.figures["distinct states"]) for check in checks if check.group == "explore"]:
         lines += [f"No property is violated in the {sum(counts):,} states of {len(counts)} small configurations."]
     if properties := [check.name for check in checks if check.group == "liveness"]:

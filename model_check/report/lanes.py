@@ -23,12 +23,15 @@ DAEMONS = {
     "replica": "run {p}",
     "takeover": "takeover, node {n}",
     "watchdog": "multiplexer",
+    "lease": "interlock, node {n}",
 }
 """By table, which is also the name of the model's field with the daemon's state."""
+DOCUMENTS = {"lock": "lock, node {n}", "owner": "owner record"}
+"""By table, if its state is that of a document, which any interlock may step."""
 
 RECEIVERS = {Scope.STORE: "store", Scope.DEVICE: "devices", Scope.SERVICE: "services"}
 """The lane that receives an effect, unless one of the next two names another."""
-DEVICES = {"lrm": "watchdog", "crm": "fence device", "watchdog": "hardware"}
+DEVICES = {"lrm": "watchdog", "lease": "watchdog", "crm": "fence device", "watchdog": "hardware"}
 """By table."""
 RECEIVERS_BY_ACTION = {
     "SPAWN_WORKER": "workers",
@@ -50,7 +53,7 @@ def assign_lanes(step: Step, binding: Mapping[str, int], tables: Mapping[str, Ta
     effect = tables[table].by_id[step.row].effect
     is_answer = "(done)" in step.name  # the multiplexer's model takes a second step when a call returns
     messages = {_find_receiver(table, effect, binding): effect.name} if effect and not is_answer else {}
-    return replace(step, lane=DAEMONS[table].format_map(binding), messages=messages)
+    return replace(step, lane=(DAEMONS | DOCUMENTS)[table].format_map(binding), messages=messages)
 
 
 def _find_receiver(table: str, effect: Action, binding: Mapping[str, int]) -> str:

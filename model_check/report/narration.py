@@ -33,6 +33,9 @@ ACTORS = {
     "replica": "Run {p} of the replica table",
     "takeover": "The takeover daemon of node {n}",
     "watchdog": "The watchdog multiplexer",
+    "lease": "The interlock of node {n}",
+    "lock": "For the lock of node {n}, an interlock",
+    "owner": "The interlock's draft of the record",
 }
 """By table."""
 

@@ -35,7 +35,7 @@ def find_bound_names(*packages: str, in_conditions: bool = False) -> set[str]:
 
 def test_every_name_is_declared_once() -> None:
     declared = []
-    for node in walk("hacore/core/protocol"):
+    for node in walk("hacore/core/protocol", "hacore/interlock"):
         match node:
             case ast.Call(func=ast.Name(id=kind), args=[ast.Constant(value=name), *_]) if kind.endswith(DECLARERS):
                 declared.append(name)

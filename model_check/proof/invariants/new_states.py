@@ -15,7 +15,7 @@ from model_check.language.expr import FALSE
 from model_check.language.model import Context, Model
 from model_check.models.rows import UNKNOWN, enabling_conditions
 
-STATE_FIELDS = {"service": "state", "node": "node_state"}
+STATE_FIELDS = {"service": "state", "node": "node_state", "lock": "lock_state"}
 """The models' field for the state of a table, unless it has the table's name."""
 
 

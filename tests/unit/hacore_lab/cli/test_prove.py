@@ -7,7 +7,7 @@ import pytest
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.tables import HEARTBEAT
-from model_check.checks import reviewed_rows
+from model_check.checks import interlock, reviewed_rows
 from model_check.language.expr import BOOL, TRUE, Count, Domain, every, some
 from model_check.language.model import Context, Field, Model
 from model_check.models.properties import SAFETY_PROPERTIES
@@ -22,8 +22,9 @@ def prove(*words: str, exit_code: int = 0) -> str:
 
 
 def use_model(monkeypatch: pytest.MonkeyPatch, model: Model) -> None:
-    """Replace the model to be proved."""
+    """Replace the models to be proved."""
     monkeypatch.setattr(theorem, "make_prover", lambda *_: Prover(model, timeout_s=0.1))
+    monkeypatch.setattr(interlock, "make_interlock_prover", lambda *_: Prover(Model("idle", [])))
 
 
 # ------------------------------------------------------------------------------------------------------------- proof
