@@ -35,6 +35,8 @@ class FinalKill:
     def __init__(self) -> None:
         self.is_nothing_left = False
         self.reset_reasons: tuple[str, ...] = ()
+        self._has_inherited = False
+        """Whether the reasons of earlier processes have been read."""
 
     def kill_services(self, order: KillOrder) -> RequestGenerator[None]:
         """Kill the services, find out whether the node must be reset all the same, and report the result."""
@@ -62,7 +64,9 @@ class FinalKill:
 
     def end_orphans(self) -> RequestGenerator[None]:
         """End the commands that an earlier LRM has left, and learn whether that LRM has found reasons for a reset."""
-        self.reset_reasons = yield from ask(FindResetReasons((), 0.0))
+        if not self._has_inherited:  # later, the search would also examine the starts of this process, and end them
+            self.reset_reasons = yield from ask(FindResetReasons((), 0.0))
+            self._has_inherited = True
         self.is_nothing_left = yield from ask(EndOrphans())
 
 

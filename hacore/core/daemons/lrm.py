@@ -260,7 +260,7 @@ class Lrm(Daemon):
     def _is_closing(self) -> bool:
         """Whether the master needs nothing guarded here any more, and the LRM would like to close its watchdog."""
         duties = self.duties
-        if self.services.running or self.interlock.is_clear:
+        if self.services.running or self.interlock.state not in {"guarding", "resumed"}:
             return False
         is_drained = self.node in duties.status.maintenance and not duties.has_frozen_services()
         if (self.signals or duties.status.is_disarming() or is_drained or not duties.records) and duties.is_idle():
