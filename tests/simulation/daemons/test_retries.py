@@ -97,7 +97,9 @@ def test_commands_do_not_wait_for_the_pause() -> None:
 
 
 def test_live_move_ends_if_its_target_fails_before_it_guards() -> None:
-    cluster = ObservedCluster("vm:1")
+    """With some seeds, the move ends while the target still counts as online. A pause then delays the next move."""
+    cluster = SimulatedCluster("vm:1", seed=2)
+    cluster.record_calls(Migrate)
     cluster.pause("n2", "lrm", 100)
     cluster.give_command("enable-node-maintenance n1")
     cluster.wait_for_state("vm:1", "migrate", 10)
