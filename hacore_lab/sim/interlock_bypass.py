@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from hacore.core.daemons import crm, lrm
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import Job, Permit
+from hacore.core.protocol.lease_requests import LeaseMessage, SendAgreement
 from hacore.core.protocol.notation import state_row
 from hacore.core.protocol.requests import JSON, RequestGenerator
 from hacore.core.protocol.store_requests import Document, Transact
@@ -109,6 +110,9 @@ class _PermissiveMasterInterlock(MasterInterlock):
     def __init__(self, node: str, timing: Timing, _: object) -> None:
         super().__init__(node, timing, _TABLES)
 
+    def agree(self, request: LeaseMessage) -> RequestGenerator[None]:
+        yield SendAgreement(request.node, request.number)
+
     def fence(self, node: str, checks: Mapping[str, int]) -> RequestGenerator[bool]:
         return _check_only(checks, super().fence(node, checks))
 
@@ -119,11 +123,21 @@ class _PermissiveMasterInterlock(MasterInterlock):
         return None
 
 
+_init_crm = crm.Crm.__init__
+
+
+def _init_trusted_crm(daemon: crm.Crm, *args: Any) -> None:
+    """Create a CRM whose own counts decide when a lock has expired."""
+    _init_crm(daemon, *args)
+    daemon.interlock._tracker = daemon.watch.tracker
+
+
 @contextmanager
 def without_interlock() -> Iterator[None]:
     """Give each daemon that is created within this context an interlock that grants all, and keeps no owner records."""
     with (
         patch.object(lrm, "NodeInterlock", _PermissiveNodeInterlock),
         patch.object(crm, "MasterInterlock", _PermissiveMasterInterlock),
+        patch.object(crm.Crm, "__init__", _init_trusted_crm),
     ):
         yield

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.core.documents.document_keys import FORMAT_KEY, RESOURCES, STATUS, UPDATE
+from hacore.core.documents.document_keys import FORMAT_KEY, OWNERS, RESOURCES, STATUS, UPDATE
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.progress import progress_key
 from hacore.core.documents.stored_format import make_format_documents
@@ -14,12 +14,15 @@ WAIT_S = 2 * MIGRATION_DELAY_S
 
 
 class OldCluster(SimulatedCluster):
-    """Its store has no number, and its first service has a field of 0.4.0."""
+    """Its store has neither a number nor owner records, and its first service has a field of 0.4.0."""
 
     def __init__(self) -> None:
         super().__init__()
         resources, sid = self.read(RESOURCES), self.sids[0]
         self.sim.write(RESOURCES, resources | {sid: resources[sid] | {"lock": "backup"}})
+
+    def start(self) -> None:
+        super().start()
         self.sim.write(FORMAT_KEY, None)
 
     def is_migrated(self) -> bool:
@@ -28,10 +31,12 @@ class OldCluster(SimulatedCluster):
 
 def test_master_migrates_without_disturbing_a_service() -> None:
     cluster = OldCluster()
-    cluster.assert_never(MIGRATION_DELAY_S - 1, lambda: cluster.read(FORMAT_KEY))
+    cluster.assert_never(MIGRATION_DELAY_S - 1 - cluster.sim.now, lambda: cluster.read(FORMAT_KEY))
+    assert cluster.read(OWNERS) is None
     cluster.assert_uninterrupted(WAIT_S)
     assert cluster.is_migrated()
     assert cluster.list_events("store_migrated") == ["store_migrated"]
+    assert cluster.read(OWNERS)["awaited"] == []
     cluster.move(cluster.sids[0], "n2")
     assert cluster.read(STATUS).items() >= make_format_documents()[STATUS].items(), "0.4.0 stays locked out"
 
