@@ -11,6 +11,8 @@ from pathlib import Path
 
 from hacore.core.evidence.verdicts import Context
 from hacore.core.operations.service import Service
+from hacore.core.protocol.job_requests import Permit
+from hacore.interlock.permits import Permits
 from hacore.services.local_host import open_service
 
 HOME = Path("/run/agent-cycle")
@@ -26,6 +28,7 @@ def main() -> None:
     config = json.loads(sys.argv[1])
     name = config["agent"].replace(":", "-")
     service = open_service(f"ocf:{name}", config, HOME, "node1")
+    service.permit = Permits().accept(Permit(service.sid, 1, may_start=True))
     [part] = service.parts
     print_state(service)
     service.start_part(part)

@@ -24,7 +24,6 @@ from hacore.core.protocol.job_requests import (
     KillServices,
     Outcome,
     ServiceNews,
-    Spawn,
 )
 from hacore.core.protocol.worker_requests import Start
 from hacore.linux.clock import now_s
@@ -38,6 +37,7 @@ from hacore.node.trace.recorder import Trace
 from hacore.services.local_host import LocalHost
 from hacore.services.registry import BUILT_IN_TYPES, SERVICE_TYPES, describe_service, find_driver
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
+from tests.support.permits import make_spawn
 from tests.support.plugins import write_metadata
 from tests.support.processes import read_output, run_command
 from tests.support.repository import ROOT
@@ -214,7 +214,7 @@ def wait_for_outcome(collect: Callable[[], tuple[ServiceNews, ...]]) -> Outcome:
 def test_node_without_the_plug_in_reports_nothing_as_ended(tmp_path: Path, sid: str, state: str) -> None:
     job, wake = Job("1", sid, state, {"members": ["lun:a"]}), threading.Event()
     workers = Workers("node1", tmp_path, Trace(tmp_path / "trace.jsonl", "node1", "lrm"))
-    workers.spawn(Spawn(job))
+    workers.spawn(make_spawn(job))
     outcome = wait_for_outcome(lambda: workers.collect_outcomes(CollectOutcomes()))
     assert outcome.code == "unknown"
     assert "if it is a plug-in, install it" in str(outcome.problem)

@@ -18,7 +18,7 @@ from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import MoveFailedError, NodeTies, ServiceError
 from hacore.core.operations.searches import explain_outside_starts
-from hacore.core.protocol.job_requests import Job, Outcome, Spawn
+from hacore.core.protocol.job_requests import Job, Outcome
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
 from hacore.proxmox import guests
@@ -26,6 +26,7 @@ from hacore.services.local_host import LocalHost
 from hacore_lab.testing import ServiceCalls
 from tests.support.fake_proxmox import EACH_SID, TOOLS, FakeProxmox, pve
 from tests.support.other_user import NOBODY_UID, needs_root, open_path
+from tests.support.permits import make_spawn
 from tests.support.service_handle import fails
 from tests.support.store_locations import becomes_true
 from tests.support.waiting import ends_within
@@ -348,7 +349,7 @@ def test_cancelled_migration_ends_when_its_task_has_cleaned_up(pve: FakeProxmox,
     record = ServiceRecord("migrate", "pve1", "1", "pve3", cancellation="it hangs")
     with closing(Trace(tmp_path / "trace", "pve1", "lrm")) as trace:
         workers = Workers("pve1", tmp_path / "pve1", trace)
-        workers.spawn(Spawn(Job("1", sid, "migrate", {}, "pve3")))
+        workers.spawn(make_spawn(Job("1", sid, "migrate", {}, "pve3")))
         assert becomes_true(lambda: "lock" in config.read_text())
         workers.follow(NodeDuties("pve1", Status(services={sid: record}), {}, LrmStatus(), Settings()))
         assert becomes_true(lambda: bool(workers.peek_outcomes()))

@@ -11,13 +11,13 @@ from hacore.core.protocol.job_requests import (
     KillServices,
     Outcome,
     ServiceNews,
-    Spawn,
 )
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.linux.clock import now_s
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
+from tests.support.permits import make_spawn
 from tests.support.waiting import wait_until
 
 SLEEP: Config = {"command": "sleep 1000"}
@@ -52,7 +52,9 @@ class WorkerNode:
         return self
 
     def spawn(self, state: str, config: Config | None = None, sid: str = "", **more: Any) -> None:
-        self.workers.spawn(Spawn(Job("1", sid or self.sid, state, self.config if config is None else config, **more)))
+        self.workers.spawn(
+            make_spawn(Job("1", sid or self.sid, state, self.config if config is None else config, **more))
+        )
 
     def run(self, state: str, config: Config | None = None, sid: str = "", **more: Any) -> Outcome:
         self.write("calls")

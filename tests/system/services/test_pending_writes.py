@@ -26,6 +26,7 @@ from tests.support.file_server import mount_file_server
 from tests.support.needs import needs, needs_fuse
 from tests.support.other_user import NOBODY_UID
 from tests.support.own_namespaces import in_own_namespaces, run_shell
+from tests.support.permits import accept_permit
 from tests.support.processes import attach_loop
 from tests.system.services.unsent_data import PORT, SERVER, close_with_unsent_data, connect_and_cut
 
@@ -82,7 +83,8 @@ def test_last_answer_of_a_stopped_server_is_left_alone(tmp_path: Path) -> None:
     server.send(b"answer")
     host, supervision = LocalHost(tmp_path, "node1"), Supervision(PartTask.run, HealthTracker(print))
     host.started.write("proc:it", {})
-    operations = JobOperations(host, supervision, Job("", "proc:it", "", {}))
+    job = Job("", "proc:it", "", {})
+    operations = JobOperations(host, supervision, job, accept_permit(job))
 
     def stop(*_: object) -> list[Processes]:
         listener.close()

@@ -22,6 +22,7 @@ from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import Config, StartRefusedError
 from hacore.core.operations.service import Service
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.node.reports.prerequisites import _ServiceCheck
 from hacore.node.runtime import identity_keeper
@@ -34,6 +35,7 @@ from hacore.services.stable_names import read_number
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
+from tests.support.permits import accept_permit
 from tests.support.processes import attach_loop, read_output
 
 pytestmark = needs("mkfs.ext4", "losetup", "/sbin/blkid", "/dev/loop-control")
@@ -94,6 +96,7 @@ class Site:
 
     def start(self, **fields: bool) -> Service:
         service = self.assign(**fields)  # type: ignore[arg-type] # flags
+        service.permit = accept_permit(Job("1", self.sid, "started", {}))
         service.start_part(service.parts[0])
         return service
 

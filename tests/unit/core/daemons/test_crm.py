@@ -502,7 +502,7 @@ def test_round_keeps_unknown_fields_and_announces_its_decisions(crm: CrmBench) -
 
 
 def test_deferred_event_is_reported_once_after_the_round(crm: CrmBench) -> None:
-    crm.write(Decision({}, {}, (Event("late", {}, after_round=True),), "", ""))
+    crm.write(Decision({STATUS: crm.get(STATUS)}, {}, (Event("late", {}, after_round=True),), "", ""))
     for count in (1, 0):
         crm.run_round(101)
         assert crm.list_events().count("late") == count
@@ -670,7 +670,8 @@ def test_power_off_may_last_until_the_lock_expires(fencing: CrmBench, at_s: floa
 @pytest.mark.parametrize("has_renewed", [False, True])
 def test_confirmation_counts_only_for_the_lock_as_it_was_read(fencing: CrmBench, has_renewed: bool) -> None:
     fencing.answer(fencing.power_off(), failure="no route")
-    decision = Decision({}, {LOCK: fencing.get_revision(LOCK)}, (), "", "", confirmed_off=frozenset({"n2"}))
+    writes = {STATUS: fencing.get(STATUS)}
+    decision = Decision(writes, {LOCK: fencing.get_revision(LOCK)}, (), "", "", confirmed_off=frozenset({"n2"}))
     if has_renewed:
         fencing.put_lock(1, 1)
     fencing.write(decision)
@@ -682,7 +683,7 @@ def test_confirmation_counts_only_for_the_lock_as_it_was_read(fencing: CrmBench,
 def test_power_off_of_a_holder_is_forgotten_even_if_the_write_has_no_answer(fencing: CrmBench) -> None:
     fencing.answer(fencing.power_off())
     fencing.answers[Transact] = TIMEOUT
-    fencing.write(Decision({}, {}, (), "", "", holders=frozenset({"n2"})))
+    fencing.write(Decision({STATUS: fencing.get(STATUS)}, {}, (), "", "", holders=frozenset({"n2"})))
     assert not fencing.observe(110).powered_off
 
 

@@ -196,7 +196,7 @@ class LrmBench(DaemonBench[Lrm]):
     def guard(self) -> None:
         """Take the lock at 100 s. The kill is then due at 116 s, and the deadline is at 120 s."""
         self.read(at_s=100)
-        self.perform(OPEN_WATCHDOG, LIST_PEERS, TAKE_LOCK, KEEP_ALIVE)
+        self.perform(END_ORPHANS, OPEN_WATCHDOG, LIST_PEERS, TAKE_LOCK, KEEP_ALIVE)
         self.enter("active")
 
     def spawn(self) -> None:
@@ -384,7 +384,7 @@ def test_lock_is_renewed_released_and_taken(lrm: LrmBench) -> None:
     assert lrm.get_lock(LOCK) == Lock("n1", 1, 2, 30, ("n1", "n2"))
     assert lrm.get_revision("heartbeat/n1") == lrm.get_revision(LOCK)
     assert lrm.daemon.has_written_heartbeat
-    lrm.perform(RELEASE_LOCK)
+    lrm.perform(CLOSE_WATCHDOG, RELEASE_LOCK)
     assert lrm.get_lock(LOCK) == Lock("", 1, 2, 30)
     lrm.read()
     for events in (["lock_acquired"], []):
@@ -432,13 +432,19 @@ def test_extension_counts_once_and_from_before_the_request(lrm: LrmBench) -> Non
         assert not lrm.list_asked(Read)
         lrm.perform(EXTEND_DEADLINE)
         assert (lrm.asked[0], lrm.list_events()) == (KeepAlive(asked_s + 20), events)
-    lrm.perform(RENEW_LOCK, KEEP_ALIVE, ASK_PEERS, EXTEND_DEADLINE)
+    lrm.perform(RENEW_LOCK, KEEP_ALIVE, ASK_PEERS)
+    lrm.agree(3)
+    assert lrm.finds(PEERS_AGREED)
+    lrm.perform(EXTEND_DEADLINE)
     assert lrm.list_events() == ["lease_extended"]
 
 
 def test_refused_extension_is_not_reported(lrm: LrmBench) -> None:
     lrm.answers[KeepAlive] = NO_ANSWER
-    lrm.perform(ASK_PEERS, EXTEND_DEADLINE)
+    lrm.perform(ASK_PEERS)
+    lrm.agree(1)
+    assert lrm.finds(PEERS_AGREED)
+    lrm.perform(EXTEND_DEADLINE)
     assert (lrm.holds(ACCEPTED), lrm.list_events()) == (False, [])
 
 
@@ -1209,7 +1215,7 @@ def test_copy_that_the_last_stop_has_found_is_reported_before_the_lock_is_releas
     lrm.shut_down_unguarded()
     lrm.answers[CollectOutcomes] = (Outcome(f"shutdown {WEB}", WEB, "success", unstarted_parts=(WEB,)),)
     lrm.read()
-    lrm.perform(RELEASE_LOCK)
+    lrm.perform(CLOSE_WATCHDOG, RELEASE_LOCK)
     assert [event.fields["to"] for event in lrm.list_asked(EmitEvent)] == ["found", "stopped"]
 
 

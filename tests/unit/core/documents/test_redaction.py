@@ -11,10 +11,11 @@ from hacore.core.documents.document_keys import MEMBERS, RESOURCES, RULES, SETTI
 from hacore.core.documents.redaction import DocumentHider, hide_document, hide_request, mask_secrets
 from hacore.core.documents.secret_detector import is_secret
 from hacore.core.documents.validation import find_invalid_parts
-from hacore.core.protocol.job_requests import FindServices, Job, Spawn
+from hacore.core.protocol.job_requests import CheckEnds, FindServices, Job
 from hacore.core.protocol.requests import JSON, Request
 from hacore.core.protocol.store_requests import Document, Snapshot, Transact
 from hacore.core.protocol.worker_requests import Migrate, Probe, Start, Stop
+from tests.support.permits import make_permit, make_spawn
 
 SECRET, PIN = "s3cret", 271828
 CONFIG = {
@@ -103,7 +104,10 @@ JOB = Job("1", "proc:db", "started", CONFIG)
     "request_",
     [
         Transact({}, {RESOURCES: {"proc:db": SERVICE}}),
-        Spawn(JOB),
+        make_spawn(JOB),
+        pytest.param(
+            CheckEnds(((JOB, make_permit(JOB)),)), marks=pytest.mark.xfail(reason="jobs in pairs are not hidden")
+        ),
         FindServices((JOB,)),
         Probe("proc:db", CONFIG),
         Start("proc:db", CONFIG),

@@ -26,7 +26,7 @@ from hacore.core.operations.driver import (
 )
 from hacore.core.operations.host import ServerPorts
 from hacore.core.operations.part_stop import PartStop
-from hacore.core.protocol.job_requests import CanMigrate, Job, Outcome
+from hacore.core.protocol.job_requests import CanMigrate, Job, Outcome, Permit
 from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.requests import Handlers, run_requests
 from hacore.core.protocol.round_requests import EmitEvent, RowFired
@@ -35,6 +35,8 @@ from hacore.core.protocol.worker_requests import Flush, Migrate, Probe, RestartM
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.part_machine import PartTask
 from hacore.core.supervision.parts import Supervision, Waiting
+from hacore.interlock.permits import Permits
+from tests.support.permits import make_permit
 
 RUNS, ABSENT, BROKEN = [Report("running")], [Report("stopped")], [Report("failed", "it has failed")]
 ERROR, SILENT = [Report("error", "no idea")], [Report("silent", "timed out")]
@@ -118,18 +120,19 @@ class ScriptedNode:
         self.restart_lrm()
 
     def restart_lrm(self) -> None:
+        self.permits = Permits()
         self._due_s: dict[PartTask, float] = {}
         self.supervision = Supervision(self._begin, HealthTracker(lambda _: None), self._notify)
 
     # ------------------------------------------------------------------------------------------------ for the tests
 
-    def run(self, state: str, **more: Any) -> Outcome:
-        """Run a job to its end. The logs then have only its entries."""
+    def run(self, state: str, permit: Permit | None = None, **more: Any) -> Outcome:
+        """Run a job to its end, by default with the permit that it needs. The logs then have only its entries."""
         self.calls, self.tasks, self.problems, self.notices = [], [], [], []
         self.events = []
         host: Any = self
         job = Job("1", self.sid, state, {**self.config}, **more)
-        operations = JobOperations(host, self.supervision, job)
+        operations = JobOperations(host, self.supervision, job, self.permits.accept(permit or make_permit(job)))
         handlers: Handlers = {
             Probe: operations.probe,
             Start: operations.start,

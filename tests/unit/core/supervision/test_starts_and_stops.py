@@ -23,6 +23,7 @@ from hacore.core.protocol.service_results import Busy
 from hacore.core.protocol.worker_requests import Migrate, Probe, Start
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import START_WAIT_S
+from tests.support.permits import accept_permit
 from tests.support.service_handle import fails
 from tests.unit.core.supervision.scripted_node import (
     ABSENT,
@@ -134,7 +135,8 @@ def test_start_is_no_success_if_a_part_that_it_has_not_started_is_unknown() -> N
     node.launch(checks=DISK_CHECK)
     node.shown |= {"disk": ERROR, "db": ERROR}
     host: Any = node
-    operations = JobOperations(host, node.supervision, Job("2", node.sid, "started", node.config, checks=DISK_CHECK))
+    job = Job("2", node.sid, "started", node.config, checks=DISK_CHECK)
+    operations = JobOperations(host, node.supervision, job, accept_permit(job))
     node.finish(operations.start(Start(node.sid, node.config)))
     with fails("no idea"):
         node.finish(operations.probe(Probe(node.sid, node.config)))
@@ -419,7 +421,8 @@ def test_service_that_has_not_migrated_keeps_its_record(cause: str) -> None:
     elif cause == "writes":
         node.unflushed.write(node.sid, {})
         node.pending_writes = "it may have pending writes"
-    operations = JobOperations(node, node.supervision, Job("1", node.sid, "migrate", node.config))
+    job = Job("1", node.sid, "migrate", node.config, "n2")
+    operations = JobOperations(node, node.supervision, job, accept_permit(job))
     assert operations.migrate(Migrate(node.sid, node.config, "n2")) is False
     assert (node.started.has(node.sid), bool(operations.failure)) == (True, cause in {"error", "writes"})
 

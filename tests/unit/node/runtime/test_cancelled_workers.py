@@ -4,9 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.protocol.job_requests import Job, Spawn
+from hacore.core.protocol.job_requests import Job
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
+from tests.support.permits import make_spawn
 
 
 def test_worker_that_is_cancelled_during_a_probe_leaves_no_task_that_never_ends(
@@ -14,7 +15,7 @@ def test_worker_that_is_cancelled_during_a_probe_leaves_no_task_that_never_ends(
 ) -> None:
     workers = Workers("n1", tmp_path, Trace(tmp_path / "trace", "n1", "lrm"))
     monkeypatch.setattr(workers, "observe_packages", lambda _: workers.cancel() and None)
-    workers.spawn(Spawn(Job("1", "proc:a", "watch", {"command": ["true"]})))
+    workers.spawn(make_spawn(Job("1", "proc:a", "watch", {"command": ["true"]})))
     for thread in workers._threads:
         thread.join()
     workers.trace.close()

@@ -16,7 +16,6 @@ from hacore.core.protocol.job_requests import (
     Job,
     KillServices,
     RunCheck,
-    Spawn,
     StopCopy,
 )
 from hacore.core.protocol.power_requests import CollectPowerOutcomes, PowerOff
@@ -30,6 +29,7 @@ from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
+from tests.support.permits import make_spawn
 
 JOB = Job("1", "proc:web", "started", {"command": "sleep 1000"})
 MAX_WAIT_S = 30.0
@@ -101,7 +101,7 @@ def test_worker_and_kill_interrupt_the_round(workers: Workers) -> None:
     request = KillServices((), now_s() + MAX_WAIT_S)
     with no_threads():
         with pytest.raises(RuntimeError):
-            workers.spawn(Spawn(JOB))
+            workers.spawn(make_spawn(JOB))
         with pytest.raises(RuntimeError):
             killer.kill(request)
     assert killer.kill(request)

@@ -1,20 +1,13 @@
-"""The parts of a lease: the peers in the lock, their agreements, the watchdog's deadline, and the final kill."""
-
-from math import ceil
+"""The parts of a lease: the agreements of its peers, the watchdog's deadline, and the final kill."""
 
 import pytest
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.peer_selection import PeerSelection
-from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS, STATUS
-from hacore.core.documents.manager_status import Status
-from hacore.core.documents.node_reports import DEVICES_REPORT
-from hacore.core.protocol.heartbeats import DEPARTED, heartbeat_key
 from hacore.core.protocol.job_requests import EndOrphans, FindResetReasons, KillServices
 from hacore.core.protocol.lease_requests import AskPeers, LeaseMessage
 from hacore.core.protocol.round_requests import EmitEvent
-from hacore.core.protocol.store_requests import ABSENT
+from hacore.core.protocol.store_requests import ABSENT, Transact
 from hacore.core.protocol.watchdog_requests import (
     NO_ANSWER,
     NO_DEADLINE,
@@ -30,99 +23,7 @@ from hacore.interlock.extension import LeaseExtension
 from hacore.interlock.kill import FinalKill, KillOrder
 from hacore.interlock.lease import Lease
 from hacore.interlock.locks import Lock, agent_lock_key
-from tests.unit.core.daemons.scripted_host import TIMING, ScriptedHost
-
-# ------------------------------------------------------------------------------------------------------------ peers
-
-
-class Peers(ScriptedHost):
-    """The selections of node a. Each letter is a node, and all were last seen at 100 s."""
-
-    def __init__(self, members: str, departed: str = "") -> None:
-        super().__init__()
-        self.selection = PeerSelection("a", TIMING)
-        self.put(MEMBERS, [*members])
-        for node in departed:
-            self.put(heartbeat_key(node), {DEPARTED: True})
-        self.select(100)
-
-    def select(self, now_s: float, online: str = "") -> str:
-        for node in online:
-            self.put(heartbeat_key(node), {})
-        return "".join(self.selection.select(self.snapshot, now_s))
-
-
-@pytest.mark.parametrize(
-    ("members", "online", "departed", "listed", "has_grace"),
-    [
-        ("abcde", "bd", "", "abd", False),
-        ("abcde", "b", "", "abcde", False),
-        ("abcd", "b", "", "abcd", False),
-        ("abcd", "b", "c", "ab", False),
-        ("abcde", "b", "c", "ab", True),
-        ("abcde", "", "c", "abde", False),
-        ("abc", "", "abc", "a", True),
-    ],
-)
-def test_each_majority_has_a_listed_node_unless_there_is_a_grace_period(
-    members: str, online: str, departed: str, listed: str, has_grace: bool
-) -> None:
-    peers = Peers(members, departed)
-    assert {peers.select(now_s, online) for now_s in (105, 110, 115)} == {listed}
-    assert peers.selection.grace_s == (TIMING.reboot_s if has_grace else 0)
-
-
-def test_node_of_a_pair_lists_only_itself_without_a_grace_period() -> None:
-    peers = Peers("abc", departed="bc")
-    peers.put(MEMBERS, [*"ab"])
-    peers.put(PAIR_KEY, {"nodes": [*"ab"]})
-    assert (peers.select(105, "b"), peers.selection.grace_s) == ("a", 0)
-
-
-@pytest.mark.parametrize(
-    ("members", "state", "owner", "silent_s", "device", "listed"),
-    [
-        ("ab", "unknown", "", 0, "works", "a"),
-        ("ab", "unknown", "b", TIMING.offline_delay_s, "works", "a"),
-        ("ab", "unknown", "b", 0, "works", "ab"),
-        ("ab", "fence", "b", TIMING.offline_delay_s, "works", "ab"),
-        ("ab", "online", "", 0, "works", "ab"),
-        ("ab", "unknown", "", 0, "fails", "ab"),
-        ("ab", "unknown", "", 0, "none", "ab"),
-        ("abc", "unknown", "", TIMING.offline_delay_s, "works", "abc"),
-    ],
-)
-def test_last_of_two_nodes_lists_only_itself_if_a_device_can_fence_it(
-    *, members: str, state: str, owner: str, silent_s: float, device: str, listed: str
-) -> None:
-    peers = Peers(members)
-    peers.put(STATUS, Status(nodes=dict.fromkeys(members, state) | {"a": "online"}))
-    peers.put(agent_lock_key("b"), Lock(owner).to_document())
-    peers.put(SETTINGS, {"fencing": {"b" if device == "none" else "a": [[{"agent": "fence_ipmilan"}]]}})
-    peers.put(DEVICES_REPORT.key("b"), {"a": ["timed out"]} if device == "fails" else {})
-    for second in range(1, ceil(silent_s) + 1):
-        peers.select(100 + second)
-    assert (peers.select(100 + ceil(silent_s)), peers.selection.grace_s) == (listed, 0)
-
-
-def test_removed_node_is_listed_while_it_runs() -> None:
-    peers = Peers("b")
-    peers.put(STATUS, Status(nodes={"c": "online", "d": "maintenance", "e": "gone"}))
-    assert peers.select(101) == "abcd"
-
-
-def test_last_majority_counts_for_a_while_after_an_outage() -> None:
-    peers = Peers("abcde")
-    assert peers.select(105, "bc") == "abc"
-    assert [peers.select(now_s) for now_s in (200, 205, 210)] == ["abc"] * 3
-    assert peers.select(211, "d") == "abcd"
-    assert peers.select(212) == "abcde"
-
-
-def test_half_of_the_nodes_does_not_replace_the_last_majority() -> None:
-    peers = Peers("abcd")
-    assert peers.select(105, "bc") == peers.select(110, "b") == "abc"
-
+from tests.unit.core.daemons.scripted_host import TIMEOUT, TIMING, ScriptedHost
 
 # ------------------------------------------------------------------------------------------------------- extensions
 
@@ -174,19 +75,25 @@ def test_shortest_grace_period_limits_extensions_on_the_worst_clocks(confirmed_s
 
 
 def test_lease_relies_on_what_its_lock_says() -> None:
-    lease = Lease("a", TIMING)
-    assert (lease.lock, lease.sent_s, lease.is_extended) == (ABSENT, 0, False)
-    assert lease.add_peers(Lock("a")) == Lock("a")
-    lease.select_peers(Peers("abc", departed="bc").snapshot, 100)
-    assert lease.add_peers(Lock("a")) == Lock("a", peers=("a",), grace_s=180)
-    lease.sent_s = 100
+    host, lease = ScriptedHost(), Lease("a", TIMING)
+    assert (lease.lock, lease.sent_s, lease.is_extended, lease.is_renewed) == (ABSENT, 0, False, False)
+    lock = Lock("a", peers=("a",), grace_s=180)
+    assert host.serve(lease.write(lock, {}, {}))
+    assert (host.get_lock(agent_lock_key("a")), lease.sent_s, lease.is_renewed) == (lock, 100, True)
     lease.record_renewal()
     assert is_extended(lease.extension, "a", 279)
     lease.extension.close_request()
     assert not is_extended(lease.extension, "a", 280)
-    lease.select_peers(Peers("abc").snapshot, 101)
-    lease.add_peers(Lock("a"))
-    assert lease.extension.needed == {*"abc"}
+    host.answers[Transact] = TIMEOUT
+    assert not host.serve(lease.write(Lock("a", peers=(*"abc",)), {}, {}))
+    assert (lease.extension.needed, lease.is_renewed) == ({*"abc"}, False)
+
+
+def test_unconfirmed_lock_without_peers_ends_all_extensions() -> None:
+    extension = LeaseExtension(0)
+    extension.rely_on("ab")
+    extension.include((), 0)
+    assert not is_extended(extension, "ab")
 
 
 # --------------------------------------------------------------------------------------------------------- deadline
@@ -272,7 +179,7 @@ def test_watchdog_is_defective_after_refusals_for_a_whole_lease(
 # ------------------------------------------------------------------------------------------------------------- kill
 
 DUTIES = NodeDuties.of_started("a", ["proc:x"])
-ORDER = KillOrder(DUTIES, (), 120, ("b",), has_documents=True, is_shutting_down=False)
+ORDER = KillOrder(DUTIES.kill_jobs(), (), (), 120, ("b",), is_verifiable=True, is_shutting_down=False)
 
 
 @pytest.mark.parametrize(
@@ -300,16 +207,16 @@ def test_marked_node_is_reset() -> None:
     host, duties = ScriptedHost(), NodeDuties.of_started("a", ["proc:x"])
     duties.status.nodes["a"] = "fence"
     host.answers[FindResetReasons] = lambda request: request.known
-    host.serve(FinalKill().kill_services(replace(ORDER, duties=duties)))
+    host.serve(FinalKill().kill_services(replace(ORDER, known_reasons=duties.list_reset_reasons(), is_marked=True)))
     fields = {"services": ["proc:x"], "marked": True, "missing_peers": [], "failed_stops": False}
     fields["reasons"] = [*duties.list_reset_reasons()]
     assert host.list_asked(EmitEvent) == [EmitEvent("reset_needed", fields)]
 
 
-def test_end_of_orphans_does_not_count_for_a_kill_without_documents() -> None:
+def test_end_of_orphans_does_not_count_for_a_kill_that_cannot_be_verified() -> None:
     host, kill = ScriptedHost(), FinalKill()
     results = [kill.is_nothing_left]
-    for action in (kill.end_orphans(), kill.kill_services(replace(ORDER, has_documents=False))):
+    for action in (kill.end_orphans(), kill.kill_services(replace(ORDER, is_verifiable=False))):
         host.serve(action)
         results.append(kill.is_nothing_left)
     assert results == [False, True, False]
@@ -336,5 +243,6 @@ def test_kill_is_reported_unless_a_shutdown_has_stopped_everything(
 ) -> None:
     host = ScriptedHost()
     host.answers[KillServices] = is_killed
-    host.serve(FinalKill().kill_services(replace(ORDER, is_shutting_down=is_shutting_down, stopped=stopped)))
+    jobs = DUTIES.kill_jobs(stopped)
+    host.serve(FinalKill().kill_services(replace(ORDER, is_shutting_down=is_shutting_down, jobs=jobs)))
     assert host.list_events() == events
