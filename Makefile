@@ -83,7 +83,7 @@ test-models: setup
 # tools.safety_check records which functions these tests call. That makes simulations three times slower.
 SAFETY_TESTS := $(addprefix tests/unit/,core interlock linux node services test_plugins.py admin/cli/test_data_checks.py admin/cli/test_holds.py) \
 	$(addprefix tests/system/,services linux watchdogs test_fence_agents.py stores/test_stores.py proxmox/test_pmxcfs_store.py) \
-	$(patsubst %,tests/system/runtime/test_%.py,copy_finder fencing_workers peer_devices peers reboot replicas safety_tasks service_killer watchdog_mux workers) \
+	$(patsubst %,tests/system/runtime/test_%.py,copy_finder end_finder fencing_workers peer_devices peers reboot replicas safety_tasks service_killer watchdog_mux workers) \
 	$(patsubst %,tests/system/proxmox/test_proxmox_%.py,locks_and_disks resource) \
 	$(patsubst %,tests/system/etcd/test_%.py,admin departure forced_member) \
 	$(patsubst %,tests/simulation/daemons/test_%.py,evacuation power_on timer_waits)

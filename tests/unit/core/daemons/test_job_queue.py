@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.daemons.gate import BRIEF_WAIT_S
 from hacore.core.daemons.job_queue import JobQueue
 from hacore.core.daemons.local_service import LocalServices, is_retried
 from hacore.core.daemons.second_copies import PresenceChecks
@@ -19,6 +20,7 @@ from hacore.core.documents.settings_document import Settings
 from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import ExitNotice, Job, Outcome, Purpose, ServiceNews
+from hacore.core.protocol.reasons import Cause
 from hacore.core.protocol.service_results import PACKAGE_UPGRADE, Busy, Health, Problem
 from tests.support.lrm_reports import add_report, list_reported, list_results
 from tests.support.reasons import make_reason
@@ -801,3 +803,24 @@ def test_interrupted_round_leaves_no_batch_for_the_next_spawn() -> None:
     assert len(node.queue.further_jobs) == 9
     node.queue.forget_chosen()
     assert node.queue.further_jobs == []
+
+
+@pytest.mark.parametrize(("owner", "words"), [("n2", "has not released"), ("", "has not confirmed")])
+def test_start_waits_for_the_owner_record_and_reports_why(node: QueueHarness, owner: str, words: str) -> None:
+    node.queue.other_owners = {"proc:a": owner}
+    assert node.is_idle
+    assert "gate.due.not_owned" in [decision.row for decision in node.queue.gate.take_decisions()]
+    node.wait(BRIEF_WAIT_S)
+    assert node.is_idle
+    wait = node.make_status().answers["7"].wait
+    assert wait
+    assert (wait.reason.code, wait.reason.subject, words in wait.reason.text) == (Cause.AWAITS_OWNER, owner, True)
+    node.queue.other_owners = {}
+    assert node.is_due
+
+
+@pytest.mark.parametrize("state", ["new", "request_stop"])
+def test_job_that_starts_nothing_needs_no_owner_record(state: str) -> None:
+    node = make_node(state)
+    node.queue.other_owners = {"proc:a": "n2"}
+    assert node.is_due

@@ -272,7 +272,9 @@ def lrm() -> LrmBench:
 def test_facts_of_a_new_lrm_come_only_from_the_records(state: str, facts: set[Fact]) -> None:
     lrm = LrmBench()
     lrm.reassign(state)
-    assert set(filter(lrm.holds, Lrm.evaluators)) == {*facts, QUORATE, KILL_DUE}
+    assert set(filter(lrm.holds, Lrm.evaluators)) == {*facts, QUORATE, KILL_DUE} - {NOTHING_GUARDED}
+    lrm.perform(END_ORPHANS, table.RESUME_WATCHDOG)  # until then, an earlier process may have left a deadline
+    assert set(filter(lrm.holds, Lrm.evaluators)) == {*facts, QUORATE, KILL_DUE, NOTHING_LEFT}
 
 
 @pytest.mark.parametrize(
@@ -571,6 +573,7 @@ def test_mode_that_was_not_written_is_dropped_at_the_next_read(lrm: LrmBench) ->
 def test_worker_and_its_unpublished_result_need_guarding(lrm: LrmBench) -> None:
     lrm.spawn()
     lrm.assign("stopped")
+    lrm.perform(CLOSE_WATCHDOG)
     assert not lrm.finds(NOTHING_GUARDED)
     lrm.answers[Read] = TIMEOUT
     lrm.finish()
