@@ -105,9 +105,7 @@ JOB = Job("1", "proc:db", "started", CONFIG)
     [
         Transact({}, {RESOURCES: {"proc:db": SERVICE}}),
         make_spawn(JOB),
-        pytest.param(
-            CheckEnds(((JOB, make_permit(JOB)),)), marks=pytest.mark.xfail(reason="jobs in pairs are not hidden")
-        ),
+        CheckEnds(((JOB, make_permit(JOB)),)),
         FindServices((JOB,)),
         Probe("proc:db", CONFIG),
         Start("proc:db", CONFIG),
