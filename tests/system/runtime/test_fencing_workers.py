@@ -78,7 +78,7 @@ class Fencing:
         return collect_one(lambda: self.workers.collect_reports(CollectPowerReports()))
 
     def power_off(self) -> PowerOutcome:
-        self.workers.power_off(PowerOff("beta", 7, now_s() + PATIENCE_S, [[self.device]]))
+        self.workers.power_off(PowerOff("beta", 7, now_s() + PATIENCE_S, [[self.device]], number=3))
         return collect_one(lambda: self.workers.collect_outcomes(CollectPowerOutcomes()))
 
     def power_on(self) -> str:
@@ -96,7 +96,7 @@ def fencing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Fencing:
 
 def test_node_is_switched_off_and_on(fencing: Fencing) -> None:
     fencing.outlet.write_text("on")
-    assert fencing.power_off() == PowerOutcome("beta", 7, off=True, level=1)
+    assert fencing.power_off() == PowerOutcome("beta", 7, off=True, level=1, number=3)
     assert fencing.query().states == ("off",)
     assert fencing.power_on() == ""
     assert fencing.query().states == ("on",)

@@ -203,7 +203,8 @@ class MasterBench(SiteHost):
         """Return the outcome with which the devices would report a success."""
         self.read()
         self.serve(self.interlock.power_off(node, self.now_s + 60, []))
-        return PowerOutcome(node, self.get_first(PowerOff).revision, off=True)
+        request = self.get_first(PowerOff)
+        return PowerOutcome(node, request.revision, off=True, number=request.number)
 
     def collect(self, *outcomes):
         self.answers[CollectPowerOutcomes] = outcomes

@@ -157,20 +157,24 @@ def test_boot_after_the_read_prevents_the_release(site, frozen, master):
     assert site.describe() == "frozen a"
 
 
-@pytest.mark.parametrize(("requests", "outcomes"), [(1, 1), (2, 1), (2, 2)])
-def test_power_off_does_not_cover_a_record_that_came_later(site, frozen, master, requests, outcomes):
-    outcome = master.request_power_off(frozen.name)
+def test_power_off_does_not_cover_a_record_that_came_later(site, frozen, master):
+    first = master.request_power_off(frozen.name)
     site.configure({WEB: "a", DB: "a"})
     master.write()
-    for _ in range(1, requests):
-        master.request_power_off("a")
-    master.collect(*[outcome] * outcomes)
+    second = master.request_power_off("a")
+    master.collect(first)
     master.write()
     assert (site.describe(), site.describe(DB)) == ("free", "frozen a")
-    master.collect(*[outcome] * (requests - outcomes))
-    master.collect(master.request_power_off("a"))
+    master.collect(second)
     master.write()
     assert site.describe(DB) == "free"
+
+
+def test_late_outcome_does_not_displace_a_newer_one(site, frozen, master):
+    first = master.request_power_off(frozen.name)
+    site.put_record(OwnerRecord("frozen", "a", since=site.store.revision + 1))
+    master.collect(master.request_power_off("a"), first)
+    assert counts_as_off(site, master)
 
 
 def test_power_off_does_not_cover_a_later_stay_of_the_same_service(site, frozen, master):
@@ -180,7 +184,6 @@ def test_power_off_does_not_cover_a_later_stay_of_the_same_service(site, frozen,
     assert site.describe() == "frozen a"
 
 
-@pytest.mark.xfail(reason="the stays of all nodes are merged by service")
 def test_evidence_about_an_earlier_node_does_not_hide_that_about_the_current_one(site, frozen, master):
     master.collect(master.request_power_off("b"))
     master.collect(master.request_power_off(frozen.name))
@@ -223,7 +226,6 @@ def test_accepted_confirmation_is_void_after_a_write_of_the_lock(site, frozen, m
     assert not counts_as_off(site, master)
 
 
-@pytest.mark.xfail(reason="the evidence is taken when the master reads the command")
 def test_confirmation_does_not_cover_a_service_that_has_arrived_since(site, a, master):
     site.confirm_off("b")
     a.report(a.run().offer("b"), move="open")
@@ -231,6 +233,15 @@ def test_confirmation_does_not_cover_a_service_that_has_arrived_since(site, a, m
     master.accept_confirmation("b")
     master.write()
     assert site.describe() == "frozen b"
+
+
+def test_service_without_a_record_needs_a_confirmation_after_its_reservation(site, master):
+    for record in ("frozen a", "free"):
+        site.confirm_off("a")
+        master.accept_confirmation("a")
+        master.write()
+        master.write()
+        assert site.describe() == record
 
 
 # ------------------------------------------------------------------------------------------------------------ writes

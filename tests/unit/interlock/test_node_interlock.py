@@ -17,6 +17,7 @@ from hacore.core.protocol.watchdog_requests import (
     ResumeWatchdog,
 )
 from hacore.interlock.locks import FENCING_OWNER, Lock
+from hacore.interlock.records import OwnerRecord
 from tests.unit.interlock.interlock_bench import DB, EMPTY_ORDER, WEB, NodeBench
 
 PEERS = ("a", "b")
@@ -251,7 +252,6 @@ def test_kill_is_not_verified_without_knowledge_of_all_that_may_run(a, lack):
     assert (a.interlock.state, a.list_events()) == ("killing", ["kill_failed"])
 
 
-@pytest.mark.xfail(reason="a kill does not void the permits that ask for a receipt")
 def test_search_from_before_a_kill_frees_nothing_while_a_reset_is_needed(site, a):
     permit = a.run().spawn("stopped")
     a.answers[FindResetReasons] = ("it may have pending writes",)
@@ -261,18 +261,14 @@ def test_search_from_before_a_kill_frees_nothing_while_a_reset_is_needed(site, a
     assert site.describe() == "guarded a"
 
 
-@pytest.mark.xfail(reason="the freeze does not depend on the lease")
-def test_killed_service_is_not_frozen(site, a):
-    a.run().kill()
+def test_verified_kill_frees_the_records_of_its_services_only(site, a):
+    site.configure({WEB: "a", DB: "a"})
+    a.run().follow(is_closing=True)
+    site.put_record(OwnerRecord("guarded", "a", since=1), DB)
+    a.read()
+    a.kill()
     a.follow(is_closing=True)
-    assert site.describe() != "frozen a"
-
-
-@pytest.mark.xfail(reason="the freeze does not depend on the lease")
-def test_service_that_a_reset_has_ended_is_not_frozen(site, a):
-    a.run()
-    reach(site, "clear").follow(is_closing=True)
-    assert site.describe() != "frozen a"
+    assert (site.describe(), site.describe(DB)) == ("frozen a", "free")
 
 
 # ---------------------------------------------------------------------------------------------------------- searches

@@ -408,11 +408,13 @@ def test_new_process_assumes_that_an_offered_service_has_moved(site, a):
     assert site.describe() == "frozen b"
 
 
-@pytest.mark.xfail(reason="only the receipt of a permitted move can withdraw an offer")
 def test_inherited_offer_is_withdrawn_once_the_service_is_seen_to_have_stayed(site, a):
     a.run().offer("b")
     new = resume(site).guard()
-    new.report(new.offer("c"), has_ended=False, move="failed")
+    new.follow(WEB)
+    new.report(new.spawn("stopped"), has_ended=False, move="failed")
+    new.follow(WEB)
+    assert site.describe() == "guarded a"
     assert new.offer("c").target == "c"
 
 
@@ -448,7 +450,6 @@ def test_running_service_is_at_risk_as_soon_as_the_format_has_records(site, a):
     assert (site.describe(), site.get(OWNERS)["awaited"]) == ("guarded a", ["b", "c"])
 
 
-@pytest.mark.xfail(reason="an invalid format counts as the previous one")
 @pytest.mark.parametrize("stored", [None, "damaged"])
 def test_damaged_format_does_not_switch_the_records_off(site, a, b, stored):
     a.run()

@@ -17,50 +17,45 @@ def permits():
     return permits
 
 
-def may_start(permits, sid="proc:a"):
-    with permits.starting(sid) as is_permitted:
-        return is_permitted
-
-
 def test_permit_is_for_one_service(permits):
-    assert (may_start(permits), may_start(permits, "proc:b")) == (True, False)
+    assert (permits.may_start("proc:a"), permits.may_start("proc:b")) == (True, False)
 
 
 @pytest.mark.parametrize("permit", [STOP, MOVE])
 def test_next_permit_replaces_the_earlier_one(permits, permit):
     permits.accept(permit)
-    assert (may_start(permits), permits.is_valid(START), permits.is_valid(permit)) == (False, False, True)
+    assert (permits.may_start("proc:a"), permits.is_valid(START), permits.is_valid(permit)) == (False, False, True)
 
 
 def test_revoked_permit_allows_nothing(permits):
     assert permits.revoke(START)
-    assert not may_start(permits)
+    assert not permits.may_start("proc:a")
 
 
 def test_all_permits_can_be_revoked(permits):
     use = permits.accept(Permit("proc:b", 4, target="b"))
     permits.revoke_all()
-    assert (may_start(permits), use.may_move("b")) == (False, False)
+    assert (permits.may_start("proc:a"), use.may_move("b")) == (False, False)
 
 
 def test_revocation_of_an_earlier_permit_fails_and_leaves_the_current_one(permits):
     assert not permits.revoke(STOP)
-    assert may_start(permits)
+    assert permits.may_start("proc:a")
 
 
 def test_revocation_fails_until_all_starts_have_ended(permits):
-    with permits.starting("proc:a"):
-        with permits.starting("proc:a"):
+    with permits.changing("proc:a"):
+        with permits.changing("proc:a"):
             assert not permits.revoke(START)
         assert not permits.revoke(START)
-        assert not may_start(permits)
+        assert not permits.may_start("proc:a")
     assert permits.revoke(START)
 
 
 def test_failed_start_has_ended(permits):
-    with pytest.raises(OSError, match="injected"), permits.starting("proc:a"):
+    with pytest.raises(OSError, match="injected"), permits.changing("proc:a"):
         raise OSError("injected")
-    assert not permits.is_starting("proc:a")
+    assert permits.revoke(START)
 
 
 def test_move_needs_the_target_of_a_valid_permit(permits):
@@ -70,11 +65,9 @@ def test_move_needs_the_target_of_a_valid_permit(permits):
     assert not use.may_move("b")
 
 
-def test_move_waits_for_the_end_of_a_start(permits):
-    with permits.starting("proc:a"):
-        use = permits.accept(MOVE)
-        assert not use.may_move("b")
-    assert use.may_move("b")
+def test_change_sees_only_the_others_of_its_own_service(permits):
+    with permits.changing("proc:a") as first, permits.changing("proc:a") as second, permits.changing("proc:b") as other:
+        assert (first, second, other) == (True, False, True)
 
 
 def test_receipt_has_the_number_of_its_permit(permits):

@@ -97,8 +97,7 @@ class Machine:
 
     @property
     def may_start(self):
-        with self.permits.starting(WEB) as is_permitted:
-            return is_permitted
+        return self.permits.may_start(WEB)
 
     def kill(self, request):
         self.permits.revoke_all()

@@ -140,7 +140,8 @@ class CrmBench(DaemonBench[Crm]):
         return self.get_first(PowerOff)
 
     def answer(self, request: PowerOff, failure: str = "", level: int = 0) -> None:
-        self.answers[CollectPowerOutcomes] = [PowerOutcome("n2", request.revision, not failure, failure, level)]
+        outcome = PowerOutcome("n2", request.revision, not failure, failure, level, request.number)
+        self.answers[CollectPowerOutcomes] = [outcome]
         self.read()
         del self.answers[CollectPowerOutcomes]
 

@@ -9,7 +9,15 @@ from hacore.core.documents.document_keys import OWNERS, RESOURCES
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.documents.resources import Resource
-from hacore.core.protocol.job_requests import CheckEnds, CollectOutcomes, EndOrphans, Outcome, Receipt, Spawn
+from hacore.core.protocol.job_requests import (
+    CheckEnds,
+    CollectOutcomes,
+    EndOrphans,
+    FindResetReasons,
+    Outcome,
+    Receipt,
+    Spawn,
+)
 from hacore.core.protocol.round_requests import PendingSignals
 from hacore.core.protocol.store_requests import Transact
 from hacore.core.protocol.watchdog_requests import CloseWatchdog
@@ -100,7 +108,7 @@ def test_move_is_no_longer_wanted_once_it_is_answered(lrm):
     lrm.put("lock/agent/b", {"owner": "b"})
     lrm.work()
     assert (lrm.site.describe(), lrm.spawns[0].permit.target) == ("guarded a b", "b")
-    lrm.finish("error", move="failed")
+    lrm.finish("stuck", move="failed")
     assert (lrm.find_wishes(), lrm.site.describe()) == (Wishes(), "guarded a")
 
 
@@ -200,7 +208,6 @@ def test_record_is_frozen_before_the_lrm_closes_its_watchdog_for_an_update(lrm):
     assert (lrm.site.describe(), lrm.list_asked(CloseWatchdog)) == ("frozen a", [CloseWatchdog()])
 
 
-@pytest.mark.xfail(reason="the end of orphans is not tried again once the watchdog is open")
 def test_lrm_verifies_ends_although_its_first_attempt_to_end_orphans_has_failed(lrm):
     results = [False]
     lrm.answers[EndOrphans] = lambda _: results.pop() if results else True
@@ -208,3 +215,24 @@ def test_lrm_verifies_ends_although_its_first_attempt_to_end_orphans_has_failed(
     lrm.assign("request_stop", request_id="8")
     lrm.work()
     assert lrm.spawns[0].permit.wants_receipt
+
+
+@pytest.mark.xfail(reason="the search for reasons for a reset cancels all workers if one of them starts a service")
+def test_further_attempt_to_end_orphans_leaves_the_workers_alone(lrm):
+    lrm.answers[EndOrphans] = False
+    lrm.assign("started")
+    lrm.work()
+    assert lrm.spawns
+    lrm.work(1, TIMING.monitor_s)
+    assert lrm.list_asked(EndOrphans)
+    assert not lrm.list_asked(FindResetReasons)
+
+
+@pytest.mark.xfail(reason="the first round freezes before the multiplexer has shown that nothing is inherited")
+def test_lrm_that_shuts_down_after_a_reset_freezes_nothing(lrm):
+    lrm.site.put_record(HERE)
+    lrm.assign("started", "b")
+    lrm.work(1)
+    lrm.answers[PendingSignals] = frozenset({"shutdown"})
+    assert lrm.serve(lrm.daemon.run_round()) is None
+    assert lrm.site.describe() == "guarded a"

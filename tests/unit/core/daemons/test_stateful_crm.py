@@ -170,13 +170,16 @@ class CrmMachine(FaultyStoreHost):
         if self.power_offs:
             request, revision = self.power_offs.pop(0)
             self.ended_revisions.add(revision)
-            self.power_outcomes.append(PowerOutcome(request.target, request.revision, off=True))
+            self.power_outcomes.append(PowerOutcome(request.target, request.revision, off=True, number=request.number))
 
     def fail_power_off(self) -> None:
         """Answer the newest request, which overtakes the others."""
         if self.power_offs:
             request, _ = self.power_offs.pop()
-            self.power_outcomes.append(PowerOutcome(request.target, request.revision, off=False, reason="injected"))
+            failure = PowerOutcome(
+                request.target, request.revision, off=False, reason="injected", number=request.number
+            )
+            self.power_outcomes.append(failure)
 
     # --------------------------------------------------------------------------------------------------- answers
 

@@ -7,6 +7,7 @@ from hacore.core.operations.driver import MoveFailedError, ServiceError, StartRe
 from hacore.core.operations.release import finish_stop, make_receipt, move_away, search_end
 from hacore.core.operations.service import Service
 from hacore.core.protocol.job_requests import Job, Permit, Receipt
+from hacore.core.protocol.service_results import Busy
 from tests.support.service_handle import fails
 from tests.unit.core.supervision.scripted_node import ABSENT, BROKEN, ERROR, PLAIN, RUNS, ScriptedNode
 
@@ -167,7 +168,6 @@ def test_failed_stop_is_no_end(node, cause):
     assert not node.run("request_stop", ASKING).receipt.has_ended
 
 
-@pytest.mark.xfail(reason="stopped parts count as an end although the rest of the stop has failed")
 @pytest.mark.parametrize("cause", ["hold", "writes"])
 def test_failed_stop_is_no_end_without_a_start_record(node, cause):
     fill_disk(node)
@@ -196,6 +196,7 @@ def test_bug_in_a_driver_still_leaves_a_receipt():
     node = ScriptedNode()
     node.make_fail("monitor db", ZeroDivisionError)
     assert not make_receipt(node, JOB, node.permits.accept(ASKING)).has_ended
+    assert node.problems == ["monitor db fails"]
 
 
 @pytest.mark.parametrize("verify", [make_receipt, search_end])
@@ -241,11 +242,35 @@ def test_running_service_does_not_move_without_a_permit_for_its_target(node, per
     assert "migrate db" not in node.calls
 
 
-@pytest.mark.xfail(reason="the permit is checked only for a service with a start record")
 def test_running_service_does_not_move_without_a_permit_if_it_has_no_start_record(node):
     fill_disk(node)
     node.run("migrate", ASKING, target="n2")
     assert "migrate db" not in node.calls
+
+
+def test_service_does_not_move_while_a_start_could_bring_it_back(node):
+    with node.permits.changing(PLAIN), pytest.raises(MoveFailedError, match="no permit"):
+        move_away(open_service(node, MOVING), "n2")
+
+
+def test_move_in_progress_prevents_a_verified_end(node):
+    found = []
+
+    def leave():
+        node.shown["db"] = ABSENT
+        found.append(has_ended(node, Permit(PLAIN, 8, wants_receipt=True)))
+
+    node.effects["migrate db"] = leave
+    move_away(open_service(node, MOVING), "n2")
+    assert found == [False]
+
+
+@pytest.mark.parametrize(
+    ("shown", "lock", "move"), [(RUNS, None, "failed"), (RUNS, Busy("migrate"), "unused"), (BROKEN, None, "unused")]
+)
+def test_search_shows_that_a_service_has_stayed_only_if_it_runs_and_is_not_locked(node, shown, lock, move):
+    node.shown["db"], node.lock = shown, lock
+    assert search_end(node, JOB, node.permits.accept(ASKING)) == Receipt(PLAIN, 7, has_ended=False, move=move)
 
 
 def test_data_of_a_stopped_service_moves_without_a_permit():
