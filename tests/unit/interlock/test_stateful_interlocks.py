@@ -5,6 +5,7 @@ The checks use only what runs on each machine, the permits on its host, and the 
 
 from math import inf
 
+import pytest
 from hypothesis import HealthCheck, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
@@ -31,8 +32,19 @@ from tests.unit.interlock.interlock_bench import WEB, MasterBench, NodeBench, Si
 OTHER = {"a": "b", "b": "a"}
 PEERS = ("c",)
 names = st.sampled_from([*OTHER])
-store_modes = st.sampled_from(["works", "works", "delays", "loses answers", "conflicts", "down"])
+store_modes = st.sampled_from(["works", "delays", "loses answers", "conflicts", "down"])
 wishes = st.sampled_from(["run", "move", "close", "nothing"])
+jobs = st.sampled_from(
+    [
+        "idle",
+        *(f"stop {result}" for result in ("stopped", "failed", "overtaken")),
+        *(f"move {result}" for result in ("moved", "failed", "unknown", "unreported")),
+        *(f"kill {result}" for result in ("killed", "failed")),
+    ]
+)
+faults = st.sampled_from(["idle", "guard", "restart_lrm", "skip_read", "leave"])
+upkeep = st.sampled_from(["guard", "extend", "idle"])
+"""These three have the name of a method of :class:`ArbitraryDaemons`, and its arguments."""
 
 
 class FaultyStore:
@@ -111,6 +123,10 @@ class Machine:
             has_ended = self.permits.revoke(use.permit) and not self.is_running
             self.receipts.append(use.make_receipt(has_ended=has_ended))
 
+    def deliver_receipts(self):
+        while self.receipts:
+            self.lrm.ownership.take_receipt(self.receipts.pop())
+
     def _open(self, request):
         if self.deadline_s < inf:
             return NO_ANSWER
@@ -148,7 +164,8 @@ class ArbitraryDaemons(RuleBasedStateMachine):
         self.restart_master()
         for name in OTHER:
             self.guard(name)
-        self.run_round("a", "run", "works")
+        self.use("a").read()
+        self.follow("a", "run", "works")
 
     def use(self, name, mode="works"):
         self.store.mode = mode
@@ -160,128 +177,153 @@ class ArbitraryDaemons(RuleBasedStateMachine):
         assert len(holders) <= 1
         assert set(holders) <= set(self.store.site.describe().split())
 
+    @rule(job=jobs, fault=faults, wish=wishes, mode=store_modes)
+    def take_turn_of_owner(self, job, fault, wish, mode):
+        self.take_turn("b" if self.machines["b"].is_running else "a", job, fault, wish, mode)
+
+    # Most violations need several steps on one node, which single requests in a random order would rarely produce.
+    @rule(name=names, job=jobs, fault=faults, wish=wishes, mode=store_modes)
+    def take_turn(self, name, job, fault, wish, mode):
+        """Let an LRM run a job, suffer a fault, follow a wish, and try a start. Then the other LRM tries a start."""
+        for step in (job, fault):
+            method, *arguments = step.split()
+            getattr(self, method)(name, *arguments)
+            self.at_most_one_node_runs_the_service_or_may_start_it()
+        if fault != "skip_read":
+            self.use(name, mode).read()
+        self.follow(name, wish, mode)
+        self.at_most_one_node_runs_the_service_or_may_start_it()
+        if job != "idle":
+            self.use(OTHER[name]).read()
+            self.follow(OTHER[name], "run", "works")
+
+    @rule(name=names, mode=store_modes, request=st.sampled_from(["open", "resume", "feed", "hold", "leave", "guard"]))
+    def ask(self, name, mode, request):
+        lrm = self.use(name, mode)
+        if request == "hold":
+            lrm.hold(PEERS)
+        elif request in {"leave", "guard"}:
+            getattr(self, request)(name)
+        else:
+            lrm.serve(getattr(lrm.interlock, request)())
+
+    @rule(name=names, mode=store_modes, request=st.sampled_from(["fence", "unfence", "collect", "restart"]))
+    def ask_as_master(self, name, mode, request):
+        if request == "restart":
+            self.restart_master()
+        elif request == "collect":
+            self.master.collect(*self.power_outcomes)
+            self.power_outcomes.clear()
+        self.store.mode = mode
+        if request == "fence":
+            self.master.fence(name)
+        self.master.write({agent_lock_key(name): None} if request == "unfence" else {})
+
+    @rule(name=names, does_work=st.booleans(), is_late=st.booleans())
+    def power_off(self, name, does_work, is_late):
+        """Switch a machine off. It boots again at once."""
+        self.store.mode = "works"
+        self.power_outcomes.append(replace(self.master.request_power_off(name), off=does_work))
+        if does_work:
+            self.machines[name].reset()
+        if not is_late:
+            self.ask_as_master(name, "works", "collect")
+
+    @rule(upkeeps=st.tuples(upkeep, upkeep))
+    def wait_for_expiry(self, upkeeps):
+        """Let the lifetime of a lock pass. The master then fences each node that it can, and frees its lock again."""
+        self.store.mode = "works"
+        self.master.read()
+        for _ in range(3):
+            self.now_s += TIMING.lock_ttl_s / 3
+            self.master.now_s = self.now_s
+            for (name, machine), method in zip(self.machines.items(), upkeeps, strict=True):
+                machine.wait_until(self.now_s)
+                getattr(self, method)(name)
+        for name in OTHER:
+            if self.master.fence(name):
+                self.master.write({agent_lock_key(name): None})
+
+    @rule(position=st.sampled_from([0, -1]))
+    def deliver(self, position):
+        if self.store.delayed:
+            self.store.commit(self.store.delayed.pop(position))
+
     # ------------------------------------------------------------------------------------------------------ the LRMs
 
-    @rule(name=names)
+    def idle(self, _):
+        """Do nothing."""
+
+    skip_read = idle
+
     def guard(self, name):
         lrm = self.use(name).resume().connect()
         lrm.hold(PEERS)
         lrm.serve(lrm.interlock.feed())
 
-    @rule(name=names, mode=store_modes, request=st.sampled_from(["open", "resume", "feed", "hold", "read", "leave"]))
-    def ask(self, name, mode, request):
-        lrm = self.use(name, mode)
-        if request == "hold":
-            lrm.hold(PEERS)
-        elif request == "read":
-            lrm.read()
-        elif request == "leave":
-            lrm.close()
-            lrm.serve(lrm.interlock.release_lock({}))
-        else:
-            lrm.serve(getattr(lrm.interlock, request)())
+    def leave(self, name):
+        lrm = self.machines[name].lrm
+        lrm.close()
+        lrm.serve(lrm.interlock.release_lock({}))
 
-    @rule(name=names, is_answered=st.booleans())
-    def extend(self, name, is_answered):
+    def extend(self, name):
         lrm = self.use(name)
         lrm.serve(lrm.interlock.ask_peers())
         number = lrm.get_first(AskPeers).number
-        if is_answered:
-            self.master.answers[CollectLeaseRequests] = (LeaseMessage(name, number),)
-            (request,) = self.master.serve(self.master.interlock.collect_lease_requests())
-            self.master.serve(self.master.interlock.agree(request))
-            lrm.answers[CollectAgreements] = (LeaseMessage("c", number),)
+        self.master.answers[CollectLeaseRequests] = (LeaseMessage(name, number),)
+        (request,) = self.master.serve(self.master.interlock.collect_lease_requests())
+        self.master.serve(self.master.interlock.agree(request))
+        lrm.answers[CollectAgreements] = (LeaseMessage("c", number),)
         lrm.serve(lrm.interlock.collect_agreements())
         lrm.serve(lrm.interlock.extend())
 
-    @rule(name=names, wish=wishes, mode=store_modes)
-    def run_round(self, name, wish, mode):
-        self.use(name, mode).read()
-        self.follow(name, wish, mode)
-
-    @rule(name=names, wish=wishes, mode=store_modes)
     def follow(self, name, wish, mode):
         """Follow a wish on the basis of the last read, and then try a start in any case."""
         run = [WEB] if wish == "run" else []
         move = {WEB: OTHER[name]} if wish == "move" else {}
         self.use(name, mode).wish(*run, move=move, is_closing=wish == "close")
-        if wish != "move":
-            self.start(name)
+        self.start(name)
 
-    @rule(name=names)
     def start(self, name):
         machine = self.machines[name]
         machine.permits.accept(machine.lrm.spawn("started"))
         if machine.may_start:
             machine.is_running = True
 
-    @rule(name=names, does_stop=st.booleans(), is_late=st.booleans())
-    def stop(self, name, does_stop, is_late):
+    def stop(self, name, result):
         machine = self.machines[name]
         use = machine.permits.accept(machine.lrm.spawn("request_stop"))
-        if does_stop:
+        if result != "failed":
             machine.is_running = False
         machine.finish(use)
-        if not is_late:
-            self.take_receipts(name)
+        if result == "overtaken":
+            self.start(name)
+        machine.deliver_receipts()
 
-    @rule(name=names, mode=store_modes, result=st.sampled_from(["moved", "failed", "unknown"]), is_late=st.booleans())
-    def move(self, name, mode, result, is_late):
+    def move(self, name, result):
         machine = self.machines[name]
-        self.run_round(name, "move", mode)
+        self.use(name).follow(move={WEB: OTHER[name]})
         use = machine.permits.accept(machine.lrm.spawn("migrate", OTHER[name]))
         if machine.is_running and use.may_move(OTHER[name]):
             use.move = "failed" if result == "failed" else "open"
-            if result == "moved":
+            if result in {"moved", "unreported"}:
                 machine.is_running = False
                 self.machines[OTHER[name]].is_running = True
         machine.finish(use)
-        if not is_late:
-            self.take_receipts(name)
+        if result != "unreported":
+            machine.deliver_receipts()
 
-    @rule(name=names)
-    def take_receipts(self, name):
-        machine = self.machines[name]
-        while machine.receipts:
-            machine.lrm.ownership.take_receipt(machine.receipts.pop())
-
-    @rule(name=names, does_work=st.booleans())
-    def kill(self, name, does_work):
+    def kill(self, name, result):
         lrm = self.use(name)
-        lrm.answers[KillServices] = does_work and self.machines[name].kill
+        lrm.answers[KillServices] = False if result == "failed" else self.machines[name].kill
         lrm.kill()
+
+    def restart_lrm(self, name):
+        self.machines[name].restart_process()
+        self.guard(name)
 
     # ---------------------------------------------------------------------------------------------------- the master
 
-    @rule(name=names, mode=store_modes)
-    def fence(self, name, mode):
-        self.store.mode = mode
-        self.master.fence(name)
-        self.master.write()
-
-    @rule(name=names, mode=store_modes)
-    def unfence(self, name, mode):
-        self.store.mode = mode
-        self.master.write({agent_lock_key(name): None})
-
-    @rule(name=names, does_work=st.booleans())
-    def power_off(self, name, does_work):
-        """Switch a machine off. It boots again at once, and the outcome is on its way."""
-        self.store.mode = "works"
-        self.power_outcomes.append(replace(self.master.request_power_off(name), off=does_work))
-        if does_work:
-            self.machines[name].reset()
-
-    @rule(mode=store_modes)
-    def collect_power_outcomes(self, mode):
-        self.store.mode = mode
-        self.master.collect(*self.power_outcomes)
-        self.power_outcomes.clear()
-        self.master.write()
-
-    # -------------------------------------------------------------------------------------------------------- faults
-
-    @rule()
     def restart_master(self):
         self.store.mode = "works"
         self.power_outcomes = []
@@ -289,26 +331,8 @@ class ArbitraryDaemons(RuleBasedStateMachine):
         self.master.answers |= self.store.handlers
         self.master.read(self.now_s)
 
-    @rule(name=names)
-    def restart_lrm(self, name):
-        self.machines[name].restart_process()
 
-    @rule(position=st.sampled_from([0, -1]))
-    def deliver(self, position):
-        if self.store.delayed:
-            self.store.commit(self.store.delayed.pop(position))
-
-    @rule(duration_s=st.sampled_from([TIMING.lock_ttl_s / 2, TIMING.lock_ttl_s]), renewing=st.sets(names))
-    def wait(self, duration_s, renewing):
-        for _ in range(2):
-            self.now_s += duration_s / 2
-            self.master.now_s = self.now_s
-            for machine in self.machines.values():
-                machine.wait_until(self.now_s)
-            for name in sorted(renewing):
-                self.guard(name)
-
-
-def test_service_never_runs_twice():
-    options = settings(max_examples=100, stateful_step_count=50, suppress_health_check=[HealthCheck.too_slow])
+@pytest.mark.parametrize(("examples", "steps"), [(300, 6), pytest.param(1500, 20, marks=pytest.mark.search)])
+def test_service_never_runs_twice(examples, steps):
+    options = settings(max_examples=examples, stateful_step_count=steps, suppress_health_check=[HealthCheck.too_slow])
     run_state_machine_as_test(seed(1)(ArbitraryDaemons), settings=options)
