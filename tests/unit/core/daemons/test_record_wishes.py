@@ -217,7 +217,6 @@ def test_lrm_verifies_ends_although_its_first_attempt_to_end_orphans_has_failed(
     assert lrm.spawns[0].permit.wants_receipt
 
 
-@pytest.mark.xfail(reason="the search for reasons for a reset cancels all workers if one of them starts a service")
 def test_further_attempt_to_end_orphans_leaves_the_workers_alone(lrm):
     lrm.answers[EndOrphans] = False
     lrm.assign("started")
@@ -228,7 +227,6 @@ def test_further_attempt_to_end_orphans_leaves_the_workers_alone(lrm):
     assert not lrm.list_asked(FindResetReasons)
 
 
-@pytest.mark.xfail(reason="the first round freezes before the multiplexer has shown that nothing is inherited")
 def test_lrm_that_shuts_down_after_a_reset_freezes_nothing(lrm):
     lrm.site.put_record(HERE)
     lrm.assign("started", "b")

@@ -15,6 +15,7 @@ from hacore.core.errors import ArgumentError
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import SINGLE_OWNER
 from hacore.core.protocol.table import State, Table
+from hacore.interlock.owner_table import GUARDING, MINE, OWNER, RUN_WANTED
 from hacore_lab.cli import lab_output, sim_commands
 from hacore_lab.cli.sim_commands import CampaignReport, ScenarioReport
 from hacore_lab.sim import scenario_runner
@@ -63,6 +64,9 @@ def test_seed_determines_the_run(tmp_path: Path) -> None:
 
 def test_safety_violation_is_reported_with_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(TABLES, "service", RECOVER_WITHOUT_FENCE)
+    # The owner records alone would prevent the second start.
+    takes_any_record = OWNER.copy_row("owner.guarded.overrule", guard=GUARDING & RUN_WANTED & ~MINE)
+    monkeypatch.setitem(TABLES, "owner", OWNER.replace_rows({takes_any_record.id: (takes_any_record,)}))
     output = run(12, "run", write_scenario(tmp_path, ("network node2 off",)))
     assert "The last log lines:\n" in output
     failure = ask(ScenarioReport, 12, "sim", "run", write_scenario(tmp_path, ("network node2 off",))).failure
@@ -175,12 +179,12 @@ lrm = LRM.replace_rows({"lrm.active.confirmed": (LRM.copy_row("lrm.active.confir
 
 
 def test_faults_find_a_changed_row(tmp_path: Path) -> None:
-    """An LRM that takes any answer as a success prevents a watchdog reset while its lock expires."""
+    """An LRM that takes any answer as a success asks to feed the watchdog while its lock expires."""
     path = tmp_path / "mine.py"
     path.write_text(CHANGED_TABLE_SOURCE)
     args = ("faults", "--nodes", 2, "--services", 2, "--kind", "cut", "--tables", path)
     (failure,) = ask(CampaignReport, 12, "sim", *args, "--seed", 22).failures
-    assert (failure.seed, failure.kind, failure.name) == (22, "safety", "FenceBeforeRecover")
+    assert (failure.seed, failure.kind, failure.name) == (22, "safety", "NeverRefused")
     run(0, *args[:-2], "--seed", 22)
     path.write_text("lrm = 1")
     assert "contains no tables" in run(1, *args)
