@@ -15,6 +15,7 @@ from hacore.core.errors import ArgumentError
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import SINGLE_OWNER
 from hacore.core.protocol.table import State, Table
+from hacore.interlock import node_interlock
 from hacore.interlock.owner_table import GUARDING, MINE, OWNER, RUN_WANTED
 from hacore_lab.cli import lab_output, sim_commands
 from hacore_lab.cli.sim_commands import CampaignReport, ScenarioReport
@@ -66,7 +67,7 @@ def test_safety_violation_is_reported_with_the_log(tmp_path: Path, monkeypatch: 
     monkeypatch.setitem(TABLES, "service", RECOVER_WITHOUT_FENCE)
     # The owner records alone would prevent the second start.
     takes_any_record = OWNER.copy_row("owner.guarded.overrule", guard=GUARDING & RUN_WANTED & ~MINE)
-    monkeypatch.setitem(TABLES, "owner", OWNER.replace_rows({takes_any_record.id: (takes_any_record,)}))
+    monkeypatch.setattr(node_interlock, "OWNER", OWNER.replace_rows({takes_any_record.id: (takes_any_record,)}))
     output = run(12, "run", write_scenario(tmp_path, ("network node2 off",)))
     assert "The last log lines:\n" in output
     failure = ask(ScenarioReport, 12, "sim", "run", write_scenario(tmp_path, ("network node2 off",))).failure
