@@ -19,7 +19,8 @@ from hacore.core.protocol.store_requests import Committed, Conflict, Document, R
 from hacore.core.protocol.table import Table
 from hacore.interlock import records
 from hacore.interlock.locks import Lock, agent_lock_key
-from hacore.interlock.records import Knowledge, OwnerRecord, Owners, Planner, RecordChange, Wishes
+from hacore.interlock.owners import ABSENT, OwnerRecord, Owners, read_owners
+from hacore.interlock.records import Knowledge, RecordChange, RecordPlanner, Wishes
 
 MAX_ATTEMPTS = 4
 """How often a node tries to write the records at once. All nodes write the same document."""
@@ -77,7 +78,7 @@ class Ownership:
 
     def find_other_owner(self, sid: str) -> str:
         """Return the other node on which the service may run; "" if the records name none."""
-        record = self._owners.services.get(sid, records.ABSENT)
+        record = self._owners.services.get(sid, ABSENT)
         return record.target if record.node == self._node else record.node
 
     def find_unverified(self) -> set[str]:
@@ -122,7 +123,7 @@ class Ownership:
         self._snapshot = snapshot
         if self._is_current and earlier and _list_revisions(earlier) == _list_revisions(snapshot):
             return
-        self._owners = records.read_owners(snapshot)
+        self._owners = read_owners(snapshot)
         self._homes = records.read_homes(snapshot)
         own = self._owners.select(self._node)
         self._stays = {sid: self._find_stay(sid, record) for sid, record in own.items()}
@@ -160,7 +161,7 @@ class Ownership:
         inputs = _list_revisions(snapshot), self._was_guarding, wishes
         if self._is_dormant or inputs == self._planned:
             return Committed(snapshot.revision)
-        planner = Planner(snapshot, self._owners, self._homes, self._gather_knowledge(), wishes)
+        planner = RecordPlanner(snapshot, self._owners, self._homes, self._gather_knowledge(), wishes)
         change = planner.plan(self._table, {*self._list_own(), *wishes.run})
         answer: Committed | Conflict | Unavailable = Committed(snapshot.revision)
         if change.owners != self._owners or not self._is_current:

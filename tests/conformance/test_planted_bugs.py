@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any
 
@@ -12,7 +13,6 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.job_queue import JobQueue
 from hacore.core.daemons.lrm import Lrm, Publication
-from hacore.core.daemons.node_watch import NodeWatch
 from hacore.core.daemons.power_switching import PowerOffs
 from hacore.core.daemons.takeover import confirm_others_off
 from hacore.core.daemons.worker import Worker
@@ -24,7 +24,10 @@ from hacore.core.supervision.part_machine import PartMachine
 from hacore.interlock.expiry import ChangeTracker
 from hacore.interlock.extension import LeaseExtension
 from hacore.interlock.lease import Lease
+from hacore.interlock.master_interlock import MasterInterlock
 from hacore.interlock.multiplexer import WatchdogMux
+from hacore.interlock.node_interlock import NodeInterlock
+from hacore_lab.sim.interlock_bypass import without_interlock
 from tests.conformance import scenarios
 from tests.conformance.compared_run import compare_run
 from tests.conformance.comparison import Comparison, DisagreementError
@@ -40,6 +43,8 @@ class PlantedBug:
     message: str
     scenario: Callable[[scenarios.ComparedCluster], None] | None = None
     """None: random runs."""
+    is_masked: bool = False
+    """Whether the interlock makes up for the bug, so that only daemons without it disagree with the model."""
 
     def run(self) -> None:
         if self.scenario:
@@ -58,8 +63,8 @@ BUGS = {
         scenarios.answer_earlier_power_off,
     ),
     "earlier report of expiry counts": PlantedBug(
-        NodeWatch._has_expired,
-        " == snapshot[key].revision",
+        MasterInterlock.has_expired,
+        " == document.revision",
         "",
         "crm.master.fence needs count_end, expiry_reported",
         scenarios.await_expiry_report,
@@ -72,7 +77,7 @@ BUGS = {
         scenarios.report_expiry_at_takeover,
     ),
     "grace period is not awaited": PlantedBug(
-        NodeWatch._has_expired,
+        MasterInterlock.has_expired,
         "<= -lock.grace_s",
         "<= 0",
         "crm.master.fence needs count_end",
@@ -94,12 +99,12 @@ BUGS = {
     ),
     "grant survives an exception": PlantedBug(Lrm.abandon_round, "self.granted = ", "", "lrm.GRANTED is True"),
     "deadline is a millisecond late": PlantedBug(
-        Lrm._keep_alive, "sent_s", "sent_s + 0.001", "lrm.wait.granted: reset_at is", scenarios.cut_off_node
+        NodeInterlock._send_feed, "sent_s", "sent_s + 0.001", "lrm.wait.granted: reset_at is", scenarios.cut_off_node
     ),
     "extension counts from the agreement": PlantedBug(
-        Lrm._extend_deadline,
+        NodeInterlock._send_extension,
         "move(asked_s)",
-        "move(self.now_s)",
+        "move((yield from ask(Clock())))",
         "lrm.lost.extend: reset_at is",
         scenarios.extend_lease,
     ),
@@ -117,10 +122,10 @@ BUGS = {
         ChangeTracker.is_expired, "<= 0", "<= 4", "crm.master.fence needs count_end", scenarios.cut_off_node
     ),
     "lock names a short lifetime": PlantedBug(
-        Lrm._take_lock, "lock_ttl_s", "watchdog_s", "take_lock: lock_expiry is", scenarios.cut_off_node
+        NodeInterlock.hold_lock, "lock_ttl_s", "watchdog_s", "take_lock: lock_expiry is", scenarios.cut_off_node
     ),
     "peers of an unanswered renewal are not asked": PlantedBug(
-        Lease.add_peers, "include(self._peers", "include(()", "needed is False, not True"
+        Lease.write, "include(lock.peers", "include(()", "needed is False, not True"
     ),
     "fencing ignores a renewal": PlantedBug(
         Crm._agent_lock_revision,
@@ -128,6 +133,7 @@ BUGS = {
         "{}",
         "crm.AGENT_LOCK_SEEN is True",
         scenarios.renew_during_fencing,
+        is_masked=True,
     ),
     "power-off outlasts a renewal": PlantedBug(
         Crm._power_off_revision,
@@ -135,6 +141,7 @@ BUGS = {
         "return {} and {",
         "crm.LOCK_UNTOUCHED is True",
         scenarios.renew_after_power_off,
+        is_masked=True,
     ),
     "late publication is not checked": PlantedBug(
         Lrm._status_unchanged,
@@ -174,10 +181,11 @@ BUGS = {
     ),
     "kill leaves a service out": PlantedBug(
         NodeDuties.kill_jobs,
-        "in sids if",
-        "in sids[1:] if",
+        ".union(owned))",
+        ".union(owned))[1:]",
         "lrm.lost.kill: runs is True, not False",
         scenarios.cut_off_node,
+        is_masked=True,
     ),
     "further starts of a batch are only checks": PlantedBug(
         JobQueue._list_batch,
@@ -221,7 +229,7 @@ BUGS = {
         PartMachine.are_earlier_ready, "part.is_up and ", "", "part.EARLIER_READY is True", scenarios.repair_group
     ),
     "start of a member is not recorded": PlantedBug(
-        Service.start_part,
+        Service._start_recorded,
         "started.write_part(part)",
         "pass",
         "world.start_done: record is False, not True",
@@ -246,5 +254,5 @@ BUGS = {
 )
 def test_planted_bug_disagrees_with_the_model(bug: PlantedBug, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bug.function, "__code__", compile_changed(bug.function, bug.old, bug.new))
-    with pytest.raises(DisagreementError, match=bug.message):
+    with without_interlock() if bug.is_masked else nullcontext(), pytest.raises(DisagreementError, match=bug.message):
         bug.run()

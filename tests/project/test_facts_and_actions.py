@@ -44,7 +44,7 @@ def test_every_name_is_declared_once() -> None:
 
 def test_every_name_has_an_implementation() -> None:
     packages = "hacore/core/daemons", "hacore/core/supervision", "hacore/core/manager", "hacore/node/runtime"
-    assert NAMES - find_bound_names(*packages) == set()
+    assert NAMES - find_bound_names(*packages, "hacore/interlock") == set()
 
 
 def test_names_that_are_declared_as_modelled_have_a_model() -> None:

@@ -25,6 +25,8 @@ SENTENCES = {
     "document_error": "a part of the configuration is invalid, and is left out: {problem}",
     "round_interrupted": "hacore on {node} had an unexpected error, and continues: {problem}",
     "trace_incomplete": "the trace of {node} is incomplete: {problem}",
+    "interlock_refused": "a bug in hacore has asked for an unsafe step on {node}, which was refused: {request}",
+    "record_overruled": "{subject} may start on {host}, although its preliminary owner record named {owner}",
     "store_unavailable": "the store did not answer {node}: {reason}",
     "store_slow": "the store answers {node} slowly, in {took_s} s",
     "store_recovered": "the store answers {node} in time again",

@@ -12,7 +12,8 @@ from hacore.interlock.kill import KillOrder
 from hacore.interlock.locks import agent_lock_key
 from hacore.interlock.master_interlock import MasterInterlock
 from hacore.interlock.node_interlock import NodeInterlock
-from hacore.interlock.records import ABSENT, Owners, Wishes, read_owners
+from hacore.interlock.owners import ABSENT, Owners, read_owners
+from hacore.interlock.records import Wishes
 from tests.unit.core.daemons.scripted_host import TIMEOUT, TIMING, ScriptedHost
 
 WEB = "proc:web"

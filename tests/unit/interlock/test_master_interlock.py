@@ -8,7 +8,7 @@ from hacore.core.protocol.lease_requests import CollectLeaseRequests, LeaseMessa
 from hacore.core.protocol.power_requests import PowerOutcome
 from hacore.core.protocol.store_requests import Read, Transact
 from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key, expiry_key
-from hacore.interlock.records import OwnerRecord
+from hacore.interlock.owners import OwnerRecord
 from tests.unit.core.daemons.scripted_host import TIMEOUT
 from tests.unit.interlock.interlock_bench import DB, WEB, MasterBench
 

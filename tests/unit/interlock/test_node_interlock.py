@@ -17,7 +17,7 @@ from hacore.core.protocol.watchdog_requests import (
     ResumeWatchdog,
 )
 from hacore.interlock.locks import FENCING_OWNER, Lock
-from hacore.interlock.records import OwnerRecord
+from hacore.interlock.owners import OwnerRecord
 from tests.unit.interlock.interlock_bench import DB, EMPTY_ORDER, WEB, NodeBench
 
 PEERS = ("a", "b")

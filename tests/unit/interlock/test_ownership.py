@@ -9,8 +9,8 @@ from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.store_requests import Committed, Conflict, Read, Transact
 from hacore.core.protocol.watchdog_requests import Accepted, ResumeWatchdog
 from hacore.interlock.locks import FENCING_OWNER, Lock
+from hacore.interlock.owners import OwnerRecord, Owners
 from hacore.interlock.ownership import MAX_ATTEMPTS
-from hacore.interlock.records import OwnerRecord, Owners
 from tests.unit.core.daemons.scripted_host import TIMEOUT
 from tests.unit.interlock.interlock_bench import DB, WEB, NodeBench
 

@@ -8,17 +8,8 @@ from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.resources import Resource
 from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.interlock.owner_table import OWNER
-from hacore.interlock.records import (
-    ABSENT,
-    Knowledge,
-    OwnerRecord,
-    Owners,
-    Planner,
-    Wishes,
-    has_records,
-    read_homes,
-    read_owners,
-)
+from hacore.interlock.owners import ABSENT, OwnerRecord, Owners, read_owners
+from hacore.interlock.records import Knowledge, RecordPlanner, Wishes, has_records, read_homes
 from tests.unit.interlock.interlock_bench import DB, NODES, WEB
 
 FREE = OwnerRecord("free")
@@ -35,7 +26,7 @@ def plan(site, record, knowledge=MASTER, wishes=NO_WISHES):
     if record != ABSENT:
         site.put_record(record)
     snapshot = site.snapshot
-    change = Planner(snapshot, read_owners(snapshot), read_homes(snapshot), knowledge, wishes).plan(OWNER, [WEB])
+    change = RecordPlanner(snapshot, read_owners(snapshot), read_homes(snapshot), knowledge, wishes).plan(OWNER, [WEB])
     site.store.transact(change.checks, change.to_writes())
     assert read_owners(site.snapshot) == change.owners
     return change

@@ -21,7 +21,8 @@ from hacore.core.protocol.job_requests import (
 from hacore.core.protocol.round_requests import PendingSignals
 from hacore.core.protocol.store_requests import Transact
 from hacore.core.protocol.watchdog_requests import CloseWatchdog
-from hacore.interlock.records import OwnerRecord, Wishes
+from hacore.interlock.owners import OwnerRecord
+from hacore.interlock.records import Wishes
 from tests.unit.core.daemons.scripted_host import TIMEOUT, TIMING, DaemonBench
 from tests.unit.interlock.interlock_bench import NODES, WEB, Site
 

@@ -180,7 +180,7 @@ lrm = LRM.replace_rows({"lrm.active.confirmed": (LRM.copy_row("lrm.active.confir
 
 
 def test_faults_find_a_changed_row(tmp_path: Path) -> None:
-    """An LRM that takes any answer as a success asks to feed the watchdog while its lock expires."""
+    """An LRM that takes any answer as a success asks for a deadline that the interlock refuses."""
     path = tmp_path / "mine.py"
     path.write_text(CHANGED_TABLE_SOURCE)
     args = ("faults", "--nodes", 2, "--services", 2, "--kind", "cut", "--tables", path)
