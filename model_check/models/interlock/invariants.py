@@ -75,7 +75,7 @@ def list_auxiliary_invariants(c: Interlock) -> dict[str, Expr]:
     return _list_lease_invariants(c) | _list_node_invariants(c) | _list_record_invariants(c)
 
 
-def _is_fenceable_only_when_ended(c: Interlock, n: Expr) -> Expr:
+def _ends_before_fencing(c: Interlock, n: Expr) -> Expr:
     """Return whether the watchdog ends the node before a master can take its lock."""
     is_in_time = c.every(lambda p: implies(c.lists[n, p], is_no_later(c.ends_at[n], c.expires_at[n, p])))
     return c.watchdog_open[n] & (c.lock_state[n] == "held") & ~c.late_release[n] & ~c.was_off[n] & is_in_time
@@ -99,7 +99,7 @@ def _list_lease_invariants(c: Interlock) -> dict[str, Expr]:
     return {
         "DeadlinesAreNear": c.every(lambda n: is_no_later(c.due[n], latest) & is_no_later(c.asked_due[n], latest)),
         "ResetIsNear": c.every(lambda n: implies(c.watchdog_open[n], is_reset_near(n))),
-        "RenewalIsLastWord": c.every(
+        "RenewalIsLatest": c.every(
             lambda n: implies(c.renewed[n], ~c.late_release[n] & ~c.was_off[n] & ~(c.owner_off & (c.home == n)))
         ),
         "RenewalHoldsLock": c.every(lambda n: implies(c.renewed[n] & is_ahead(c.due[n]), c.lock_state[n] == "held")),
@@ -108,7 +108,7 @@ def _list_lease_invariants(c: Interlock) -> dict[str, Expr]:
         "AgreementIsCovered": c.every(
             lambda n, p: implies(c.has_agreed[n, p] & is_counting(n, p), is_covered(n, p, c.asked_due[n]))
         ),
-        "FedEndsInTime": c.every(lambda n: implies(is_fed(n), c.renewed[n] & _is_fenceable_only_when_ended(c, n))),
+        "FedEndsInTime": c.every(lambda n: implies(is_fed(n), c.renewed[n] & _ends_before_fencing(c, n))),
         "ClosingIsClear": c.every(lambda n: implies(c.call[n] == "closing", c.lease[n] == "clear")),
         "GuardingAwaitsNoClearance": c.every(
             lambda n: implies(c.lease[n] == "guarding", ~c.call[n].isin("nothing_inherited", "killed"))
@@ -161,7 +161,7 @@ def _list_record_invariants(c: Interlock) -> dict[str, Expr]:
 
 
 def _names_place(c: Interlock, version: Version, n: Expr) -> Expr:
-    """The service is present only on the record's node, or after a delivery on its target."""
+    """Return that the service is present only on the record's node, or after a delivery on its target."""
     record = version.record
     is_delivered = c.delivered & ~record.is_new
     is_named = (is_delivered & (record.target == n)) | (~is_delivered & (record.home == n))
@@ -170,13 +170,14 @@ def _names_place(c: Interlock, version: Version, n: Expr) -> Expr:
 
 
 def _names_move(c: Interlock, version: Version, n: Expr) -> Expr:
-    """A move that may still succeed is recorded, unless operators have the service."""
+    """Return that a move that may still succeed is recorded, unless operators have the service."""
     record = version.record
     is_recorded = record.has_node & (record.home == n) & (record.target == c.moving[n])
     return implies(~c.moving[n].is_none(), is_recorded | ((record.state == "absent") & ~c.managed))
 
 
 def _backs_allowance(c: Interlock, version: Version, n: Expr) -> Expr:
+    """Return that a node gives permits only for a record that is guarded there, and has the right target."""
     record = version.record
     backs_start = implies(c.may_start[n], record.is_guarded_on(n) & record.target.is_none())
     backs_move = implies(~c.may_move[n].is_none(), record.is_guarded_on(n) & (record.target == c.may_move[n]))
@@ -184,15 +185,15 @@ def _backs_allowance(c: Interlock, version: Version, n: Expr) -> Expr:
 
 
 def _is_guarded(c: Interlock, version: Version, n: Expr) -> Expr:
-    """A guarded service ends before its node can be fenced, and no process there may close the watchdog."""
+    """Return that a guarded service ends before its node can be fenced, and no process there may close the watchdog."""
     may_close = (c.lease[n] == "clear") | c.call[n].isin("nothing_inherited", "killed")
     is_noted = implies(version.binds(n) & (c.view[n] != "unread"), c.at_risk[n])
     is_used = version.record.is_guarded_on(n) & is_in_use(c, n)
-    return implies(is_used, _is_fenceable_only_when_ended(c, n) & ~may_close & is_noted)
+    return implies(is_used, _ends_before_fencing(c, n) & ~may_close & is_noted)
 
 
 def _follows_stored(c: Interlock, version: Version, n: Expr) -> Expr:
-    """Only its own node guards a record. Others take a guarded record away only on evidence."""
+    """Return that only its own node guards a record, and that others take it away only on evidence."""
     record = version.record
     is_same = (record.state == c.owner) & (record.home == c.home) & (record.target == c.target) & ~record.is_new
     is_ended = version.has_evidence(n) & ((c.lock_state[n] == "fencing") | c.owner_off)
@@ -201,7 +202,7 @@ def _follows_stored(c: Interlock, version: Version, n: Expr) -> Expr:
 
 
 def _keeps_stamp(c: Interlock, version: Version, n: Expr) -> Expr:
-    """A stamp stays with its node and a delivered target. It changes only if no move can deliver any more."""
+    """Return that a stamp stays with its node and a delivered target, and changes only if no move can deliver."""
     record = version.record
     is_kept = c.stored.has_node & (record.home == c.home) & implies(c.delivered, record.target == c.target)
     is_sending = ~c.moving[n].is_none() | ~c.may_move[n].is_none()
@@ -213,7 +214,7 @@ def _keeps_stamp(c: Interlock, version: Version, n: Expr) -> Expr:
 
 
 def _follows_configuration(c: Interlock, version: Version, _: Expr) -> Expr:
-    """A record appears only while the service is managed, and vanishes only while it is not."""
+    """Return that a record appears only while the service is managed, and vanishes only while it is not."""
     record = version.record
     is_absent = record.state == "absent"
     return (

@@ -36,9 +36,8 @@ def add_leases(model: InterlockModel, lease: Table, lock: Table) -> None:
     # The next state of a lock is that of the document, once its write takes effect.
     in_place = lock.replace_rows({row.id: lock.copy_row(row.id, target=row.state) for row in lock.rows})
     add_rows(model, _build_lock_semantics(model.state()), in_place)
-    for event in (answer_is_handled, watchdog_closes, late_renewal_arrives, release_arrives):
-        model.event(event)
-    for event in (peers_are_asked, peer_agrees, peer_joins_or_leaves):
+    late_steps = (answer_is_handled, watchdog_closes, late_renewal_arrives, release_arrives)
+    for event in (*late_steps, peers_are_asked, peer_agrees, peer_joins_or_leaves):
         model.event(event)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 
 from hacore.core.protocol.table import Action, Fact, Row, Table
@@ -10,7 +11,7 @@ from model_check.language.expr import FALSE, TRUE, Expr, ite
 from model_check.language.model import ActionBody
 from model_check.models.interlock.config import Event, Weakness
 from model_check.models.interlock.fields import Interlock, InterlockModel, Record, drop_writes
-from model_check.models.rows import UNKNOWN, Truth, enabling_conditions, unknown_if
+from model_check.models.rows import UNKNOWN, TableSemantics, Truth, enabling_conditions, unknown_if
 
 EVIDENCE = frozenset({owner_table.OWNER_FENCED, owner_table.OWNER_OFF})
 """The facts that make a write conditional on the lock of the record's node."""
@@ -24,17 +25,16 @@ def add_transactions(model: InterlockModel) -> None:
 
 def add_decisions(model: InterlockModel, table: Table) -> None:
     """Add the rows that step the draft, and the ways in which its write may go."""
-    c = model.state()
+    with_evidence = TableSemantics("draft", "", _list_facts(model.state()))
+    without_evidence = replace(with_evidence, false_facts=EVIDENCE)
     for rows in table.by_state.values():
-        for has_evidence in (False, True):
-            facts = _list_facts(c) | ({} if has_evidence else dict.fromkeys(EVIDENCE, FALSE))
-            fires = enabling_conditions(rows, lambda fact, facts=facts: facts.get(fact, UNKNOWN))  # type: ignore[misc]
-            for row in rows:
-                if not has_evidence:
-                    model.add_action(row.id, partial(_step, row, fires[row.id]), row=row.id)
-                elif not EVIDENCE.isdisjoint(row.guard.facts()):
-                    step = partial(_step_on_evidence, row, fires[row.id])
-                    model.add_action(f"{row.id} (with evidence)", step, row=row.id)
+        fires_without = enabling_conditions(rows, without_evidence.truth_of)
+        fires_with = enabling_conditions(rows, with_evidence.truth_of)
+        for row in rows:
+            model.add_action(row.id, partial(_step, row, fires_without[row.id]), row=row.id)
+            if not EVIDENCE.isdisjoint(row.guard.facts()):
+                step = partial(_step_on_evidence, row, fires_with[row.id])
+                model.add_action(f"{row.id} (with evidence)", step, row=row.id)
     for event in (master_writes, write_is_confirmed, read_is_confirmed, write_is_refused, write_gets_no_answer):
         model.event(event)
 
@@ -181,7 +181,8 @@ def _commit(c: Interlock, record: Record) -> Expr:
 
 
 def _is_still_at_risk(c: Interlock, n: Expr, has_stayed: Expr) -> Expr:
-    """A node that has missed the departure of a record may still rely on its verification, which the model drops."""
+    """Return whether the service is at risk on a node after the write of another one."""
+    # A node that has missed the departure of its record may still rely on ``ended``, which the model clears.
     return c.at_risk[n] & has_stayed
 
 
