@@ -29,6 +29,9 @@ LIFE_CYCLES = {
     "replica": ["begin done", "begin inspecting recording answered done", "begin claiming answered"],
     "takeover": ["watching suspecting held switched watching forced confirmed closing watching"],
     "watchdog": ["closed opening armed closing closed"],
+    "lease": ["unknown clear guarding clear"],
+    "lock": ["free held free"],
+    "owner": ["absent frozen guarded free guarded"],
 }
 """By table: sequences of states."""
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
+from model_check.models.interlock import INTERLOCK_TABLES
 from model_check.report.changed_rows import find_effective_changes, find_row_line
 from model_check.report.formats import VERDICT_KINDS, format_problem
 from model_check.report.outcome import Check, Verdict
@@ -61,7 +62,8 @@ def find_row_source(row: str) -> tuple[str, int] | None:
     name = row.partition(".")[0]
     if name not in TABLES:
         return None
-    file = f"core/protocol/tables/{name}_table.py"
+    package = "interlock" if name in INTERLOCK_TABLES else "core/protocol/tables"
+    file = f"{package}/{name}_table.py"
     line = find_row_line(Path(str(files("hacore")), file), row)
     return (f"hacore/{file}", line) if line else None
 

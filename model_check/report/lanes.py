@@ -49,7 +49,8 @@ def assign_lanes(step: Step, binding: Mapping[str, int], tables: Mapping[str, Ta
     """Return the step with its lane and its messages. ``binding``: the values of the step's parameters."""
     table = step.row.partition(".")[0]
     if table not in tables:
-        return replace(step, lane="clients" if "k" in binding else ENVIRONMENT, messages=_find_interruptions(step))
+        is_client = "k" in binding and "n" not in binding  # next to a node, k is another one
+        return replace(step, lane="clients" if is_client else ENVIRONMENT, messages=_find_interruptions(step))
     effect = tables[table].by_id[step.row].effect
     is_answer = "(done)" in step.name  # the multiplexer's model takes a second step when a call returns
     messages = {_find_receiver(table, effect, binding): effect.name} if effect and not is_answer else {}

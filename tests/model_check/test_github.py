@@ -10,7 +10,7 @@ import pytest
 
 from hacore.core.protocol.catalog import TABLES, export
 from model_check.checks.table_loader import load_tables
-from model_check.report.github import as_github
+from model_check.report.github import as_github, find_row_source
 from model_check.report.outcome import Check, Step, Verdict, Violation
 
 NOT_PROVED = Check("prove", "invariants", "", Verdict.NOT_PROVED, problem="refuted: lrm.active.spawn")
@@ -47,6 +47,11 @@ def test_changed_row_of_the_counterexample_is_annotated_and_not_its_last_step(tm
 
 def test_all_changed_rows_are_annotated_if_the_failure_involves_none(tmp_path: Path) -> None:
     assert find_places(NOT_PROVED, tmp_path / "mine.py", VARIANT) == ["mine.py,line=6", "mine.py,line=7"]
+
+
+def test_row_of_the_interlock_is_found_in_its_package() -> None:
+    file, _ = find_row_source("owner.frozen.guard") or ("", 0)
+    assert file == "hacore/interlock/owner_table.py"
 
 
 def test_failure_of_a_tool_is_blamed_on_no_row(tmp_path: Path) -> None:
