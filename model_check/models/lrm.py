@@ -5,9 +5,15 @@ from __future__ import annotations
 from functools import partial
 
 from hacore.core.protocol.table import Action, Fact
-from hacore.core.protocol.tables import GRANTED, MAINTENANCE_REQUESTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
+from hacore.core.protocol.tables import (
+    GRANTED,
+    INACTIVE_STATES,
+    MAINTENANCE_REQUESTED,
+    RESTART_REQUESTED,
+    SHUTDOWN_REQUESTED,
+    UNFREEZABLE_STATES,
+)
 from hacore.core.protocol.tables import lrm_table as protocol
-from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES, UNFREEZABLE_STATES
 from model_check.language.expr import FALSE, TIMER_OFF, TRUE, Expr, any_of, is_ahead, ite, lift
 from model_check.language.model import ActionBody
 from model_check.models import fault_episodes, late_calls, leases

@@ -24,7 +24,7 @@ from hacore.core.manager.admission import apply_admitted
 from hacore.core.manager.start_order import STOPPING_STATES, OrderedStarts, find_awaited_stops, find_dependents
 from hacore.core.protocol.job_requests import Job, Purpose
 from hacore.core.protocol.service_results import WHOLE
-from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES, UNFREEZABLE_STATES
+from hacore.core.protocol.tables import INACTIVE_STATES, UNFREEZABLE_STATES
 
 MAX_PROBES = 4
 """How many routine probes, or searches for second copies, run at the same time."""

@@ -58,7 +58,7 @@ class EndSearches:
         due = [
             sid
             for began_s, sid in sorted((began_s, sid) for sid, began_s in self._began_s.items())
-            if now_s - began_s >= self._monitor_s and sid in duties.resources
+            if now_s - began_s >= self._monitor_s and sid in duties.resources and sid in duties.status.services
             if sid not in self._pending and not (sid in services and services[sid].job)
         ]
         del due[max(0, MAX_PROBES - len(self._pending)) :]

@@ -16,7 +16,7 @@ from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.heartbeats import has_departed
 from hacore.core.protocol.job_requests import HangingJob, HangSubject, Job
 from hacore.core.protocol.store_requests import Snapshot
-from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
+from hacore.core.protocol.tables import INACTIVE_STATES
 from hacore.interlock.locks import Lock, agent_lock_key
 
 MAX_GUARD_ATTEMPTS = 3

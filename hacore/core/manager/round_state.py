@@ -46,7 +46,7 @@ from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.round_requests import RowDecision
 from hacore.core.protocol.store_requests import Snapshot, Votes
 from hacore.core.protocol.table import CompiledTable, Match
-from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
+from hacore.core.protocol.tables import INACTIVE_STATES
 from hacore.interlock.locks import FENCING_OWNER
 
 MAX_REFUSALS = 10

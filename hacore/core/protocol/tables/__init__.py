@@ -8,6 +8,11 @@ from __future__ import annotations
 
 from hacore.core.protocol.notation import local_fact, read_fact, store_action
 
+INACTIVE_STATES = ("stopped", "freeze", "request_start", "recovery")
+"""The states of a service in which nothing runs that must be guarded."""
+UNFREEZABLE_STATES = ("new", "error", "migrate", "relocate", "request_start_balance", "fence", "recovery")
+"""The states of a service in which the master does not freeze it."""
+
 QUORATE = read_fact("QUORATE", "The store answered this state's read of the documents in time.")
 GRANTED = local_fact("GRANTED", "The store has confirmed the transaction that was just requested.")
 

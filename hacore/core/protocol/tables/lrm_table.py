@@ -71,11 +71,6 @@ One local resource manager (LRM) runs on each node. It starts, stops and moves s
     same holds if the node's disk or a job hangs.
 """
 
-INACTIVE_STATES = ("stopped", "freeze", "request_start", "recovery")
-"""The states of a service in which nothing runs that must be guarded."""
-UNFREEZABLE_STATES = ("new", "error", "migrate", "relocate", "request_start_balance", "fence", "recovery")
-"""The states of a service in which the master does not freeze it."""
-
 # ---------------------------------------------------------------------------------------------------------- facts
 FENCE_REQUESTED = read_fact(
     "FENCE_REQUESTED", "A service of this node is in state fence, or the master has marked this node."

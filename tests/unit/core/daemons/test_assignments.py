@@ -16,7 +16,7 @@ from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.settings_document import Settings
 from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.service_results import PACKAGE_UPGRADE, Busy
-from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
+from hacore.core.protocol.tables import INACTIVE_STATES
 from hacore.core.protocol.tables.service_table import SERVICE
 from tests.support.lrm_reports import add_report, make_lrm_status
 
