@@ -24,7 +24,8 @@ from hacore.interlock.expiry import ChangeTracker
 from hacore.interlock.lock_writes import LockRequest
 from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key, expiry_key
 from hacore.interlock.owner_table import OWNER
-from hacore.interlock.records import Knowledge, Planner, RecordChange
+from hacore.interlock.owners import read_owners
+from hacore.interlock.records import Knowledge, RecordChange, RecordPlanner
 
 _LOCKS = agent_lock_key("")
 
@@ -138,7 +139,7 @@ class MasterInterlock:
                 self._add_evidence(node, PowerEvidence(evidence.revision, earlier))
 
     def _describe_node(self, node: str) -> PowerEvidence:
-        own = records.read_owners(self._snapshot).select(node)
+        own = read_owners(self._snapshot).select(node)
         revision = self._snapshot[agent_lock_key(node)].revision
         return PowerEvidence(revision, {sid: record.since for sid, record in own.items()})
 
@@ -201,10 +202,10 @@ class MasterInterlock:
         return self._plan[1]
 
     def _plan_records(self, off: Mapping[str, PowerEvidence]) -> RecordChange | None:
-        owners = records.read_owners(self._snapshot)
+        owners = read_owners(self._snapshot)
         homes = records.read_homes(self._snapshot)
         stays = {sid: off[node].stays.get(sid, 0) for node in off for sid in owners.select(node)}
-        planner = Planner(self._snapshot, owners, homes, Knowledge(off=stays))
+        planner = RecordPlanner(self._snapshot, owners, homes, Knowledge(off=stays))
         change = planner.plan(self._owner_table, {*owners.services, *(homes or ())})
         return change if change.owners != owners else None
 

@@ -1,4 +1,4 @@
-"""The document of all owner records, and the code for the facts and actions of their table.
+"""The code for the facts and actions of the owner table.
 
 This module reads the configuration as it is stored. So no mistake in the code that validates or decides can reach it.
 """
@@ -6,9 +6,8 @@ This module reads the configuration as it is stored. So no mistake in the code t
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
 from functools import cache
-from typing import Literal, cast
+from typing import cast
 
 import msgspec
 from msgspec import Struct, field
@@ -22,56 +21,17 @@ from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import Action, CompiledTable, Fact, Table
 from hacore.interlock import owner_table as protocol
 from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key
+from hacore.interlock.owners import ABSENT, OwnerRecord, Owners, RecordState, read_members
 
 KEYS = (OWNERS, RESOURCES, MEMBERS, FORMAT_KEY, agent_lock_key(""))
 """The prefixes of the documents that the table depends on."""
 MAX_STEPS = 12
 """More steps than any record needs. The limit keeps a faulty variant of the table from stalling a daemon."""
 
-RecordState = Literal["absent", "free", "guarded", "frozen"]
-
-
-class OwnerRecord(Immutable, omit_defaults=True):
-    """Where one service may run."""
-
-    state: RecordState
-    node: str = ""
-    target: str = ""
-    """During a live move: the node on which it may run, too."""
-    since: int = 0
-    """Changes whenever the record comes to a node. Evidence about an earlier stay does not count."""
-
-
-ABSENT = OwnerRecord("absent")
-
-
-class Owners(Immutable):
-    """The document."""
-
-    awaited: list[str]
-    """The nodes that have not written it yet. The records count once there is none."""
-    services: dict[str, OwnerRecord]
-
-    def select(self, node: str) -> dict[str, OwnerRecord]:
-        """Return the records that name this node."""
-        return {sid: record for sid, record in self.services.items() if record.node == node}
-
-
-def read_owners(snapshot: Snapshot) -> Owners:
-    """Return the document. One that is absent or invalid has no records, and awaits all nodes."""
-    with suppress(msgspec.ValidationError):
-        return msgspec.convert(snapshot[OWNERS].value, Owners)
-    return Owners(_list_members(snapshot), {})
-
 
 def has_records(snapshot: Snapshot) -> bool:
     """Whether the cluster keeps owner records. Once it does, not even the loss of its format ends that."""
     return snapshot[OWNERS].value is not None or previous_release.is_excluded(snapshot[FORMAT_KEY].value)
-
-
-def _list_members(snapshot: Snapshot) -> list[str]:
-    members = snapshot[MEMBERS].value
-    return [*map(str, members)] if isinstance(members, list) else []
 
 
 def read_homes(snapshot: Snapshot) -> dict[str, str] | None:
@@ -131,7 +91,7 @@ class RecordChange(Struct):
         return {OWNERS: msgspec.to_builtins(self.owners)}
 
 
-class Planner(Struct):
+class RecordPlanner(Struct):
     """Takes records through the table, on the basis of one read."""
 
     snapshot: Snapshot
@@ -142,7 +102,7 @@ class Planner(Struct):
 
     def plan(self, table: Table, sids: Iterable[str]) -> RecordChange:
         """Step these records until none changes any more."""
-        members = _list_members(self.snapshot)
+        members = read_members(self.snapshot)
         awaited = [node for node in self.owners.awaited if node in members and node != self.knowledge.node]
         services = dict(self.owners.services)
         checks = {key: self.snapshot[key].revision for key in (OWNERS, RESOURCES)}
@@ -167,7 +127,7 @@ class Planner(Struct):
 class _Case(Struct):
     """One record on its way through the table."""
 
-    planner: Planner
+    planner: RecordPlanner
     change: RecordChange
     sid: str
     record: OwnerRecord

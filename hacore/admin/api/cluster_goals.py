@@ -13,7 +13,7 @@ from hacore.core.documents.names import join_names
 from hacore.core.errors import OperationFailedError
 from hacore.core.findings.codes import WarningCode
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
-from hacore.interlock.records import read_owners
+from hacore.interlock.owners import read_owners
 
 
 def _wait_for_services(view: ClusterView, is_pending: Callable[[ServiceRecord], object]) -> Obstacles:

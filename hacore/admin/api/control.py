@@ -51,7 +51,7 @@ from hacore.core.manager.queries import choose_move_target, find_move_rejection
 from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.interlock.locks import MANAGER_LOCK_KEY, agent_lock_key
-from hacore.interlock.records import read_owners
+from hacore.interlock.owners import read_owners
 from hacore.linux.clock import now_s, time_of_day_s
 
 if TYPE_CHECKING:

@@ -60,7 +60,7 @@ from hacore.core.protocol.tables.power_table import POWER
 from hacore.core.protocol.tables.service_table import SERVICE
 from hacore.core.protocol.tables.worker_table import WORKER
 from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
-from hacore.interlock.records import Owners
+from hacore.interlock.owners import Owners
 
 
 class Repair(Enum):

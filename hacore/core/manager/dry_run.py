@@ -61,7 +61,7 @@ from hacore.core.manager.standbys import Prospect, Readiness, Standby
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.interlock.locks import FENCING_OWNER, agent_lock_key
-from hacore.interlock.records import read_owners
+from hacore.interlock.owners import read_owners
 
 MAX_DECISIONS = 200
 """Per round. Beyond that, the simulation is stopped."""

@@ -15,6 +15,8 @@ from hacore.core.errors import ArgumentError
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import SINGLE_OWNER
 from hacore.core.protocol.table import State, Table
+from hacore.interlock import node_interlock
+from hacore.interlock.owner_table import GUARDING, MINE, OWNER, RUN_WANTED
 from hacore_lab.cli import lab_output, sim_commands
 from hacore_lab.cli.sim_commands import CampaignReport, ScenarioReport
 from hacore_lab.sim import scenario_runner
@@ -63,6 +65,9 @@ def test_seed_determines_the_run(tmp_path: Path) -> None:
 
 def test_safety_violation_is_reported_with_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(TABLES, "service", RECOVER_WITHOUT_FENCE)
+    # The owner records alone would prevent the second start.
+    takes_any_record = OWNER.copy_row("owner.guarded.overrule", guard=GUARDING & RUN_WANTED & ~MINE)
+    monkeypatch.setattr(node_interlock, "OWNER", OWNER.replace_rows({takes_any_record.id: (takes_any_record,)}))
     output = run(12, "run", write_scenario(tmp_path, ("network node2 off",)))
     assert "The last log lines:\n" in output
     failure = ask(ScenarioReport, 12, "sim", "run", write_scenario(tmp_path, ("network node2 off",))).failure
