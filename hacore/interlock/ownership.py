@@ -37,6 +37,8 @@ class Stay(Struct):
     open_moves: set[int]
     """The numbers of the permits by which it may have moved to the target."""
     has_ended: bool = False
+    was_left_alone: bool = False
+    """See :attr:`Permit.was_left_alone`."""
 
 
 class Ownership:
@@ -134,9 +136,11 @@ class Ownership:
             self._guarded.update(self._list_own(), arriving)
 
     def _find_stay(self, sid: str, record: OwnerRecord) -> Stay:
-        if (stay := self._stays.get(sid)) and stay.since == record.since:
-            return stay
-        return Stay(record.since, self._last_number + 1, {_INHERITED} if record.target else set())
+        stay = self._stays.get(sid)
+        if stay is None or stay.since != record.since:
+            stay = Stay(record.since, self._last_number + 1, {_INHERITED} if record.target else set())
+        stay.was_left_alone |= record.state == "frozen"
+        return stay
 
     def _list_own(self) -> list[str]:
         """Return the services whose records name this node, and those that count as frozen here without one."""
@@ -217,12 +221,14 @@ class Ownership:
         stay = self._stays.get(sid)
         if stay and (may_start or may_move):
             stay.first_number = self._last_number
+            stay.was_left_alone = False
             self._note_end(stay, has_ended=False)
         if stay and may_move:
             stay.open_moves.add(self._last_number)
         # A service that should run keeps its record in any case, so a search for it would only take time.
         wants_receipt = can_verify and stay is not None and not (job.wants_running or job.state == "new")
-        return Permit(sid, self._last_number, may_start, job.target if may_move else "", wants_receipt)
+        was_left_alone = stay is not None and stay.was_left_alone
+        return Permit(sid, self._last_number, may_start, job.target if may_move else "", wants_receipt, was_left_alone)
 
     def take_receipt(self, receipt: Receipt) -> None:
         """Note what the host has found after a job."""

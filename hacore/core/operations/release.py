@@ -94,14 +94,18 @@ def _is_absent(service: Service, use: PermitUse) -> bool:
 
 
 def search_end(host: ServiceHost, job: Job, use: PermitUse) -> Receipt:
-    """Return the receipt for a service without a worker. An operator may have stopped it, which leaves its records."""
+    """Return the receipt for a service without a worker.
+
+    Only a stop shows the end of what hacore has started, unless an operator may have carried out that stop.
+    """
     has_ended = False
     with suppress(ServiceError):
         if use.permit.wants_receipt and use.permits.revoke(use.permit):
             is_absent = not is_found(host, job.sid, job.config, job.holds)
-            if is_absent and _has_record(host, job.sid):
+            needs_stop = host.started.has(job.sid) and not use.permit.was_left_alone
+            if is_absent and not needs_stop and _has_record(host, job.sid):
                 pass_full_barrier(host, job)
-            has_ended = is_absent
+            has_ended = is_absent and not needs_stop
             if not is_absent and _has_stayed(Service(host, job.sid, job.config), job):
                 use.move = "failed"
     return use.make_receipt(has_ended=has_ended)

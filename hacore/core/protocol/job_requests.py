@@ -116,6 +116,8 @@ class Permit(Immutable, omit_defaults=True):
     target: str = ""
     """The node to which the running service may be moved."""
     wants_receipt: bool = False
+    was_left_alone: bool = False
+    """Whether an operator may have stopped the service, because it was frozen after its last permit to start."""
 
 
 MoveResult: TypeAlias = Literal["unused", "failed", "open"]

@@ -12,7 +12,6 @@ from hacore.interlock.locks import agent_lock_key
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.interlock_bypass import without_interlock
-from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.interlock_protection import protected_by_interlock
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.daemons.weakened_variants import change_row, with_table
@@ -132,7 +131,6 @@ def test_random_faults_find_a_worker_that_hands_over_a_broken_service_without_a_
 
 
 @pytest.mark.thorough
-@pytest.mark.xfail(raises=ViolationError, reason="a search takes a service for ended whose stop has failed")
 def test_interlock_stops_a_worker_that_hands_over_a_broken_service() -> None:
     with protected_by_interlock():
         run_faults(HANDS_OVER_BROKEN)
