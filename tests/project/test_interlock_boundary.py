@@ -10,7 +10,7 @@ from hacore.interlock.locks import Lock, agent_lock_key
 from tests.support.repository import ROOT
 from tests.unit.interlock.interlock_bench import MasterBench, Site
 
-RIGHTS = {"may_start", "wants_receipt"}
+RIGHTS = {"may_start", "wants_receipt", "was_left_alone"}
 
 
 def get_name(call):

@@ -33,8 +33,9 @@ def calls(node):
     calls.stop(JOB.sid, SLEEP, None)
 
 
-def search(finder, job=JOB):
-    early = finder.check(CheckEnds(((job, Permit(job.sid, 7, wants_receipt=True)),)))
+def search(finder, job=JOB, *, was_left_alone=True):
+    permit = Permit(job.sid, 7, wants_receipt=True, was_left_alone=was_left_alone)
+    early = finder.check(CheckEnds(((job, permit),)))
     (receipt,) = early or wait_until(lambda: finder.check(CheckEnds(())))
     return receipt
 
@@ -49,6 +50,7 @@ def test_running_process_is_left_alone_and_has_ended_once_an_operator_stops_it(f
     assert not search(finder).has_ended
     assert (wake.is_set(), calls.probe(JOB.sid, SLEEP)) == (False, True)
     calls.stop(JOB.sid, SLEEP, None)
+    assert not search(finder, was_left_alone=False).has_ended
     assert search(finder).has_ended
 
 

@@ -270,6 +270,14 @@ def test_permit_allows_no_more_than_its_job_needs(a, state, may_start, wants_rec
     assert (permit.may_start, permit.target, permit.wants_receipt) == (may_start, "", wants_receipt)
 
 
+def test_operator_may_have_stopped_a_service_only_if_it_was_frozen_since_its_last_permit_to_start(a):
+    assert not a.run().spawn("stopped").was_left_alone
+    a.follow(is_closing=True)
+    a.follow()
+    assert a.spawn("stopped").was_left_alone
+    assert not a.run().spawn("stopped").was_left_alone
+
+
 def test_receipt_from_before_a_permit_to_start_is_void(site, a):
     stale = a.run().spawn("request_stop")
     assert a.may_start()

@@ -7,7 +7,7 @@ import json
 import msgspec
 import pytest
 
-from hacore.core.documents.document_keys import MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
+from hacore.core.documents.document_keys import MEMBERS, OWNERS, RESOURCES, RULES, SETTINGS, STATUS
 from hacore.core.documents.redaction import DocumentHider, hide_document, hide_request, mask_secrets
 from hacore.core.documents.secret_detector import is_secret
 from hacore.core.documents.validation import find_invalid_parts
@@ -95,6 +95,12 @@ def test_public_parts_remain() -> None:
     assert hide_document(SETTINGS, settings)["fencing"]["node1"][0][0]["agent"] == "fence_pdu"
     for key, value in ((STATUS, {"nodes": {"config": "online"}}), (MEMBERS, ["a"]), ("lock/manager", {"owner": "a"})):
         assert hide_document(key, value) == value
+
+
+@pytest.mark.xfail(reason="the document counts as unknown")
+def test_owner_records_remain_for_the_replay() -> None:
+    value = {"awaited": ["a"], "services": {"proc:db": {"state": "guarded", "node": "a", "since": 7}}}
+    assert hide_document(OWNERS, value) == value
 
 
 JOB = Job("1", "proc:db", "started", CONFIG)

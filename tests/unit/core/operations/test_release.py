@@ -12,6 +12,7 @@ from tests.support.service_handle import fails
 from tests.unit.core.supervision.scripted_node import ABSENT, BROKEN, ERROR, PLAIN, RUNS, ScriptedNode
 
 ASKING = Permit(PLAIN, 7, wants_receipt=True)
+LEFT_ALONE = Permit(PLAIN, 7, wants_receipt=True, was_left_alone=True)
 MOVING = Permit(PLAIN, 7, target="n2", wants_receipt=True)
 JOB = Job("1", PLAIN, "stopped", {})
 HOLD = "address:192.0.2.1"
@@ -225,10 +226,16 @@ def test_search_waits_for_the_writes_of_a_service_that_an_operator_has_stopped(r
     node = ScriptedNode()
     getattr(node, records).write(PLAIN, {})
     node.pending_writes = "it may have pending writes"
-    assert not has_ended(node)
+    assert not has_ended(node, LEFT_ALONE)
     node.pending_writes = ""
-    assert has_ended(node)
+    assert has_ended(node, LEFT_ALONE)
     assert node.changes == ""
+
+
+def test_search_does_not_replace_the_stop_of_a_service_that_no_operator_may_have_stopped(node):
+    node.shown["db"] = ABSENT
+    assert not has_ended(node)
+    assert node.run("request_stop", ASKING).receipt.has_ended
 
 
 # ------------------------------------------------------------------------------------------------------------- moves
