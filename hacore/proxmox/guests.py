@@ -31,6 +31,7 @@ from typing import Any, ClassVar
 
 from msgspec import Struct
 
+from hacore.core.documents.hold_names import GuestName
 from hacore.core.documents.lrm_status import STALE_LOCKS
 from hacore.core.evidence import verdicts
 from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Processes, Report
@@ -205,7 +206,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
     @staticmethod
     def describe_uses(sid: str, config: Config) -> Uses:
         """Return only its hold, because its id identifies a guest."""
-        return Uses(holds=[f"guest:{sid.partition(':')[2]}"])
+        return Uses(holds=[str(GuestName(sid.partition(":")[2]))])
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """Never contained. The control group shows the end of the guest, but not that of a backup that will resume it,
@@ -214,7 +215,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Check ``onboot``, which Proxmox shows only on the node that has the guest's configuration."""
-        managed = (f"guest:{_guest_id(sid)}",)
+        managed = (str(GuestName(_guest_id(sid))),)
         if self._find_node(sid) != self.node:
             return Starters((), managed=managed)
         settings = map(str.split, self._run_tool(sid, CALL_TIMEOUT_S, "config").splitlines())

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from hacore.core.documents.hold_names import ContainerName
 from hacore.core.operations.driver import Config, Part, ServiceError
 from hacore.core.protocol.requests import JSON
 from hacore.linux.file_access import read_head
@@ -61,7 +62,7 @@ class Definition(Struct, frozen=True):
 
     def owns(self, container: ListedContainer, hold: str) -> bool:
         """Whether a container that has the name of this hold is shown to be the service's."""
-        name = hold.removeprefix("container:")
+        [name] = ContainerName.list_targets([hold])
         if name in {container.id, container.id[:12], container.unit}:
             return True
         if not container.project:

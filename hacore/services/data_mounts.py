@@ -13,6 +13,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from hacore.core.documents.hold_names import MountName, PoolName
 from hacore.core.documents.needed_mounts import NeededMounts
 from hacore.core.documents.pool_protection import explain_missing_multihost
 from hacore.core.operations.driver import DataSources, Inspectable, Part, ServiceError
@@ -24,7 +25,7 @@ from hacore.services import systemd
 from hacore.services.data_paths import is_expendable, list_written_files, resolve_paths
 from hacore.services.holds.boot_mounts import list_definitions
 from hacore.services.holds.zfs_datasets import list_datasets
-from hacore.services.holds.zfs_pool import ZfsPool, list_imported_pools, select_pools
+from hacore.services.holds.zfs_pool import ZfsPool, list_imported_pools
 from hacore.services.registry import describe_service
 from hacore.services.systemd import UnitProperties
 from hacore.services.unit import SystemdDriver, open_reader
@@ -62,7 +63,7 @@ def require_pools(part: Part, needed: NeededMounts) -> None:
     """Raise :class:`ServiceError` if a pool that the part has just imported must not be used."""
     if not (needed.needs_all or needed.datasets):
         return
-    for pool in select_pools(describe_service(part.sid, part.config).holds):
+    for pool in PoolName.list_targets(describe_service(part.sid, part.config).holds):
         # No command can read that of an exported pool. One that the service has had keeps its failover.
         if needed.needs_all and pool not in needed.pools and ZfsPool(pool).lacks_multihost(part.sid):
             raise ServiceError(replace(explain_missing_multihost(pool), subject=part.sid))
@@ -99,14 +100,14 @@ class MountSearch:
         written = list_written_files({pid for source in self._sources for pid in source.list_pids()})
         # What the service mounts by itself is not there before its start.
         appeared = (name for part in service.parts for name in service.footprints.host.read(part).appeared)
-        own_points = {*_list_own_points(service), *(name.removeprefix("mount:") for name in appeared)}
+        own_points = {*_list_own_points(service), *MountName.list_targets(appeared)}
         used = {procfs.find_mount(path, mounts) for path in {*self._paths, *written}}
         foreign = [mount for mount in used if mount and mount.point not in own_points]
         foreign = [mount for mount in foreign if not _SYSTEM_POINT.fullmatch(mount.point)]
         defined = {definition.point: definition.filesystem for definition in list_definitions()} if foreign else {}
         shares = {mount.point for mount in foreign if {mount.filesystem, defined.get(mount.point, "")} - _NO_SHARES}
         points = {mount.point for mount in foreign if mount.point in defined}
-        pools = select_pools(describe_service(service.sid, service.config).holds)
+        pools = PoolName.list_targets(describe_service(service.sid, service.config).holds)
         datasets = (dataset for pool in pools for dataset in list_datasets(service.sid, pool))
         return NeededMounts(
             shares=frozenset(shares),
@@ -145,7 +146,7 @@ def _would_cover(point: str, path: str, mounts: list[Mount]) -> bool:
 
 def _list_own_points(service: Service) -> set[str]:
     holds = (*describe_service(service.sid, service.config).holds, *service.footprints.declared)
-    return {name.removeprefix("mount:") for name in holds if name.startswith("mount:")}
+    return set(MountName.list_targets(holds))
 
 
 def _is_pulled_in(service: Service, point: str) -> bool:

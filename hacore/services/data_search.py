@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from hacore.core.documents.hold_names import ContainerName, MountName, PoolName, select_holds
 from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import DataSources, Inspectable, ServiceError, as_service_error
 from hacore.core.operations.service import Service
@@ -43,7 +44,7 @@ class DataSearch:
             with suppress(ServiceError, OSError):  # a part may be missing here, or its files be on a disk of the group
                 self._sources.append(driver.read_data_sources(part.sid, part.config))
                 containers.update(self._sources[-1].containers, service.footprints.host.read(part).managed)
-        names = self._containers = [name for name in containers if name.startswith("container:")]
+        names = self._containers = select_holds(containers, ContainerName)
         if names:
             from hacore.services.container import container_layout  # noqa: PLC0415 - most nodes need no containers
 
@@ -110,8 +111,8 @@ class _Coverage:
     def __init__(self, sid: str, holds: Collection[str]) -> None:
         self._sid = sid
         self._mounts = procfs.read_own_mounts()
-        self._points = [name.removeprefix("mount:") for name in holds if name.startswith("mount:")]
-        self._pools = {name for name in holds if name.startswith("pool:")}
+        self._points = MountName.list_targets(holds)
+        self._pools = set(select_holds(holds, PoolName))
 
     @property
     def lacks_pool(self) -> bool:

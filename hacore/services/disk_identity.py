@@ -13,7 +13,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from hacore.core.documents.disk_records import VOLUME_GROUP
+from hacore.core.documents.hold_names import VolumeGroupName
 from hacore.core.evidence.observations import Observations, Report
 from hacore.core.operations.driver import Config, MissingDeviceError, NotProvisionedError, ServiceDriver, ServiceError
 from hacore.linux import procfs
@@ -122,7 +122,8 @@ class VolumeGroupDisk(Disk, frozen=True):
 
     def list_identities(self, sid: str, _home: Path, /) -> set[str]:
         options = ("--readonly", "--foreign", "--nohints", "--noheadings", "--options", "vg_uuid")
-        selection = f'vg_name="{self.name.removeprefix(VOLUME_GROUP)}"'
+        [group] = VolumeGroupName.list_targets([self.name])
+        selection = f'vg_name="{group}"'
         result = run(sid, ("lvm", "vgs", *options, "--select", selection), ANSWER_TIMEOUT_S)
         return set(result.require_success("vgs", sid).split())
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from hacore.core.documents.disk_names import is_unstable
+from hacore.core.documents.hold_names import PROVIDER_KINDS, PoolName, VolumeGroupName, parse_hold, select_holds
 from hacore.core.operations.driver import Config, ServiceError, Uses
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.linux.file_access import read_attribute
@@ -23,8 +24,6 @@ from hacore.services.registry import find_driver, list_parts
 from hacore.services.stable_names import list_devices, locate_in_sysfs, read_file_system, spell_as_mapped
 
 ADVICE = "give each service its own disk or volume group, or give both disks to one service"
-_PROVIDERS = ("vg:", "luks:", "pool:")
-"""The kinds of hold that create block devices."""
 
 
 class _Storage(Struct, frozen=True):
@@ -69,7 +68,7 @@ def _is_conflict(identity: str, owner: _Storage, user: _Storage) -> bool:
     if owner.sid == user.sid or owner.exclusive & user.exclusive:  # the master refuses equal names
         return False
     # As under Pacemaker, one agent may mount what another activates. It can start only where that has started.
-    return owner.is_of_type_disk or user.is_of_type_disk or not identity.startswith(_PROVIDERS)
+    return owner.is_of_type_disk or user.is_of_type_disk or not isinstance(parse_hold(identity), PROVIDER_KINDS)
 
 
 def _explain(own: _Storage, other: _Storage) -> Reason:
@@ -88,7 +87,7 @@ def _list_storages(sid: str, config: Config) -> Iterator[_Storage]:
 def _list_names(uses: Uses) -> list[str]:
     # A name such as /dev/sdb may mean another disk here than on the service's node, and must stay correctable.
     devices = [name for name in uses.exclusive if name.startswith("/dev/") and not is_unstable(name)]
-    return [*devices, *(name for name in uses.holds if name.startswith(_PROVIDERS))]
+    return [*devices, *select_holds(uses.holds, *PROVIDER_KINDS)]
 
 
 def _identify(storage: _Storage) -> tuple[set[str], set[str]]:
@@ -97,9 +96,9 @@ def _identify(storage: _Storage) -> tuple[set[str], set[str]]:
     own = {name}
     below = set()
     if volume := parse_volume_path(name):
-        below.add(f"vg:{volume[0]}")
+        below.add(str(VolumeGroupName(volume[0])))
     elif name.startswith("/dev/zvol/"):
-        below.add(f"pool:{Path(name).parts[3]}")
+        below.add(str(PoolName(Path(name).parts[3])))
     with suppress(ServiceError, OSError):  # the check of the prerequisites reports a disk that does not answer
         for path in _list_paths(storage):
             device = locate_in_sysfs(path)

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from hacore.core.documents.hold_names import ContainerName, GuestName
 from hacore.core.documents.node_reports import Autostart
 from hacore.core.operations.driver import ServiceError, Starters
 from hacore.linux import process_search, procfs
@@ -90,7 +91,7 @@ class ListedContainer(Struct, frozen=True):
         names = [self.project, self.name, self.id[:12], self.id, self.unit]
         if self.is_of_quadlet:
             names.insert(0, self.unit)
-        return [f"container:{name}" for name in dict.fromkeys(names) if name]
+        return [str(ContainerName(name)) for name in dict.fromkeys(names) if name]
 
     @property
     def is_of_quadlet(self) -> bool:
@@ -196,7 +197,8 @@ def list_guests() -> dict[int, str]:
     files = [*QEMU_PID_DIR.glob("*.pid"), *QEMU_PID_DIR.with_name("lxc").glob("*.pid")]
     pids = {int(pid): file.stem for file in files if (pid := read_head(file).strip()).isdecimal()}
     # The file driver.pid is that of libvirt's daemon.
-    return {pid: f"guest:{name}" for pid, name in pids.items() if name != "driver" and procfs.read_process(pid)}
+    running = {pid: name for pid, name in pids.items() if name != "driver" and procfs.read_process(pid)}
+    return {pid: str(GuestName(name)) for pid, name in running.items()}
 
 
 def check_starters(names: Collection[str] | None = None) -> Starters:

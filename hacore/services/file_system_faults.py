@@ -14,6 +14,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
+from hacore.core.documents.hold_names import AddressName, LuksName, MountName, VolumeGroupName, select_holds
 from hacore.core.operations.driver import Part, ServiceError
 from hacore.core.operations.service import Service
 from hacore.core.protocol.reasons import Cause, Reason
@@ -49,7 +50,6 @@ _FAILED_MOUNT_SIGNS = {
 """What `mount` prints about a file system that it cannot read."""
 _READ_ONLY_SIGNS = ("Read-only file system", "has become read-only")
 """EROFS, and the monitor of the type ``disk``."""
-_LAYER_HOLDS = ("vg:", "luks:")
 
 Diagnosis: TypeAlias = tuple[FileSystemFault, DataFileSystem]
 _errors = ErrorLog("examine the file systems of a failed service")
@@ -119,16 +119,14 @@ class _Examination:
                     configured[disk.directory] = find_link(disk.name)
                     if may_have_provider:
                         self._own_mounter = Mounter.SERVICE_WITH_LAYERS
-            if not any(name.startswith(("address:", "mount:")) for name in holds):
+            if not select_holds(holds, AddressName, MountName):
                 may_have_provider = True
-        if any(name.startswith(_LAYER_HOLDS) for name in self._holds):
+        if select_holds(self._holds, VolumeGroupName, LuksName):
             self._own_mounter = Mounter.SERVICE_WITH_LAYERS
         points = {mount.point for mount in self._mounts}
-        for name in self._holds:
-            kind, _, directory = name.partition(":")
-            if kind == "mount":
-                point = directory if directory in points else resolve_paths(service.sid, [directory])[0]
-                self._devices[point] = configured.get(directory, "")
+        for directory in MountName.list_targets(self._holds):
+            point = directory if directory in points else resolve_paths(service.sid, [directory])[0]
+            self._devices[point] = configured.get(directory, "")
 
     def _list_own_mounts(self) -> list[Mount]:
         own = {}
@@ -240,7 +238,7 @@ class _Examination:
         if mount in self._list_own_mounts():
             return Mounter.SERVICE if mount.filesystem == "zfs" else self._own_mounter
         managed = {name for footprint in self._service.footprints.host.read_all() for name in footprint.managed}
-        is_managed = not managed.isdisjoint({f"mount:{mount.point}", name_pool_of(mount)})
+        is_managed = not managed.isdisjoint({str(MountName(mount.point)), name_pool_of(mount)})
         return Mounter.OTHER_SERVICE if is_managed else Mounter.NODE
 
 

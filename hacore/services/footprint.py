@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import re
 import socket
 from collections.abc import Collection
 from contextlib import suppress
@@ -13,6 +12,7 @@ from pathlib import Path
 
 import msgspec
 
+from hacore.core.documents.hold_names import UnitName
 from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.evidence.side_effects import Baseline, Footprint
@@ -23,10 +23,10 @@ from hacore.linux.clock import boot_id, boot_time_s
 from hacore.linux.tasks import share_calls
 from hacore.services import holds, systemd
 from hacore.services.holds.address import list_addresses
-from hacore.services.holds.mount import list_disk_mounts, list_shared_mounts
+from hacore.services.holds.mount import list_disk_mounts, list_shared_mounts, name_mount
 from hacore.services.holds.zfs_pool import name_pool_of
 from hacore.services.service_processes import read_record, service_file, write_service_file
-from hacore.services.workloads import OTHER_WORKLOAD, find_start_s, list_workloads, name_workloads, printable
+from hacore.services.workloads import OTHER_WORKLOAD, find_start_s, list_workloads, name_workloads
 
 _SUBJECT = "the search for side effects"
 
@@ -64,8 +64,8 @@ class LocalSideEffects(SideEffectHost):
             known = baseline.names | self._list_mounts_of_managed_pools()
             held = {name: is_of_root for name, is_of_root in present.items() if name not in known}
             names = name_workloads([group for group, at_s in list_workloads().items() if at_s > baseline.at_s])
-        units = [name.removeprefix("unit:") for name in names if re.fullmatch(r"unit:.*\.service", name)]
-        names -= {f"unit:{unit}" for unit in systemd.find_automatic(_SUBJECT, units)}
+        units = [unit for unit in UnitName.list_targets(names) if unit.endswith(".service")]
+        names -= {str(UnitName(unit)) for unit in systemd.find_automatic(_SUBJECT, units)}
         return held | {name: not name.startswith(OTHER_WORKLOAD) for name in names}
 
     def list_mounted_disks(self) -> set[str]:
@@ -102,11 +102,11 @@ class LocalSideEffects(SideEffectHost):
 
     def _list_mounts_of_managed_pools(self) -> set[str]:
         """Return the mounts that belong to the pool of a service. No start can name them before the import."""
-        pools = {printable(mount.point): name_pool_of(mount) for mount in procfs.read_own_mounts()}
+        pools = {name_mount(mount): name_pool_of(mount) for mount in procfs.read_own_mounts()}
         if not any(pools.values()):
             return set()
         managed = {name for footprint in self.read_all() for name in footprint.managed}
-        return {f"mount:{point}" for point, pool in pools.items() if pool and pool in managed}
+        return {name for name, pool in pools.items() if pool and pool in managed}
 
 
 @share_calls

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from functools import cached_property
 
+from hacore.core.documents.hold_names import ContainerName, GuestName, UnitName, select_holds
 from hacore.linux.control_group import ControlGroup, find_root
 from hacore.services import engines
 from hacore.services.engines import ListedContainer
@@ -15,12 +16,12 @@ class HeldProcesses:
     """Those of the holds with these names, for one stop. The engines are asked at the first use, and only then."""
 
     def __init__(self, names: Collection[str]) -> None:
-        self._names = {name for name in names if name.startswith(("container:", "guest:", "unit:"))}
+        self._names = set(select_holds(names, ContainerName, GuestName, UnitName))
 
     @cached_property
     def containers(self) -> list[ListedContainer]:
         """The held containers that existed at the first use."""
-        if not any(name.startswith("container:") for name in self._names):
+        if not select_holds(self._names, ContainerName):
             return []
         return [container for container in engines.list_containers() if self._names.intersection(container.names)]
 

@@ -21,6 +21,7 @@ from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
+from hacore.core.documents.hold_names import AddressName
 from hacore.core.evidence.observations import HeldResource, LinkDown, Observations, Report
 from hacore.core.operations.driver import (
     Config,
@@ -107,7 +108,7 @@ class IpDriver(Inspectable, Killable):
     def describe_uses(sid: str, config: Config) -> Uses:
         """Return the address, spelled as for the agent IPaddr2."""
         address = _parse_address(sid, config).ip
-        return Uses([str(address)], holds=[f"address:{address}"])
+        return Uses([str(address)], holds=[str(AddressName(str(address)))])
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         return Containment(True, "the kernel shows whether its address is released")
@@ -120,7 +121,7 @@ class IpDriver(Inspectable, Killable):
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search nothing: an address that a network manager or keepalived adds is found as a second copy."""
-        return Starters((), managed=(f"address:{_parse_address(sid, config).ip}",))
+        return Starters((), managed=(str(AddressName(str(_parse_address(sid, config).ip))),))
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return whether any interface has the address, and whether clients can reach it there. Announce it if due."""

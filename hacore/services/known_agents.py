@@ -19,6 +19,7 @@ from typing import Literal, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.hold_names import ContainerName
 from hacore.core.operations.driver import Starters
 from hacore.services.engines import ENABLED_LINKS
 from hacore.services.holds import volume_group, zfs_pool
@@ -186,7 +187,7 @@ def list_containers(agent: str, instance: str, parameters: Parameters) -> list[s
     """Return the container or the Compose project of an instance of the agent PROVIDER:AGENT, as a hold."""
     name_container = find_agent(agent).container
     named = {**parameters, "name": parameters.get("name") or instance}
-    return [f"container:{name_container(named)}"] if name_container else []
+    return [str(ContainerName(name_container(named)))] if name_container else []
 
 
 def list_agent_uses(agent: str, instance: str, parameters: Parameters) -> list[str]:

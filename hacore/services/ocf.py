@@ -29,6 +29,7 @@ from typing import Annotated, Literal, TypeAlias
 from msgspec import Meta, field
 
 from hacore.core.documents.disk_names import list_unstable_names
+from hacore.core.documents.hold_names import GuestName
 from hacore.core.evidence.observations import (
     HeldResource,
     LinkDown,
@@ -388,7 +389,7 @@ class _Resource:
         if name != "VirtualDomain":
             return list_containers(self.agent, _instance_name(self.sid, self.config), parameters)
         guest = engines.read_guest_name(Path(parameters.get("config", "")))
-        return [f"guest:{guest}"] if guest else []
+        return [str(GuestName(guest))] if guest else []
 
     # ------------------------------------------------------------------------------------------------------ observing
 

@@ -7,6 +7,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
+from hacore.core.documents.hold_names import ContainerName, GuestName, UnitName
 from hacore.linux import procfs
 from hacore.linux.clock import boot_time_s
 from hacore.linux.control_group import ControlGroup, find_cgroup, find_root
@@ -94,11 +95,11 @@ def _name_workloads(groups: Collection[str], containers: Mapping[str, str]) -> s
         if not is_of_root(group):
             return OTHER_WORKLOAD + group
         if guest := LXC_OR_PROXMOX_GUEST.match(group):
-            return f"guest:{guest[1]}"
+            return str(GuestName(guest[1]))
         if container := CONTAINER.search(group):
-            return containers.get(container[1], f"container:{container[1][:12]}")
+            return containers.get(container[1], str(ContainerName(container[1][:12])))
         unit = _SYSTEM_UNIT.fullmatch(group)
-        name = f"unit:{unit[1]}" if unit else OTHER_WORKLOAD + group
+        name = str(UnitName(unit[1])) if unit else OTHER_WORKLOAD + group
         return next((guest for path, guest in guests.items() if f"/{group}/" in path), name)
 
     return {printable(name_workload(group)) for group in groups}

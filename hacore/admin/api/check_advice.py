@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.core.documents.hold_names import AddressName, select_holds
 from hacore.core.findings.codes import Finding, WarningCode
 from hacore.services.registry import describe_service
 
@@ -15,7 +16,7 @@ def advise_health_checks(view: ClusterView, sids: Iterable[str]) -> Iterator[Fin
         resource = view.resources.get(sid)
         if resource is None or _has_check(view, sid):
             continue
-        if any(name.startswith("address:") for name in describe_service(sid, resource.config).holds):
+        if select_holds(describe_service(sid, resource.config).holds, AddressName):
             yield WarningCode.NO_HEALTH_CHECK(
                 sid,
                 f"{sid} has an address, but no health check, so it counts as running even if it serves no client",

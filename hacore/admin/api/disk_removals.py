@@ -19,9 +19,9 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.compiled_rules import CompiledRules
 from hacore.core.documents.disk_names import is_unstable, split_disk
 from hacore.core.documents.findings_report import are_disk_names_missing, read_stable_names
+from hacore.core.documents.hold_names import STORAGE_KINDS, MountName, select_holds
 from hacore.core.documents.names import join_names
 from hacore.core.documents.redaction import mask_secrets
-from hacore.core.documents.resources import STORAGE_HOLDS
 from hacore.core.documents.rule_compiler import compile_rules
 from hacore.core.documents.rule_index import group_pairs, list_successions, select_rules
 from hacore.core.documents.rules import StartOrder
@@ -173,10 +173,10 @@ def _list_storages(part: Part) -> list[_Storage]:
     if part.sid.startswith("drbd:"):
         return [_Storage(part.sid, "", frozenset({part.sid}))]
     uses = find_driver(part.sid).describe_uses(part.sid, part.config)
-    holds = [name for name in uses.holds if name.startswith(STORAGE_HOLDS)]
-    if holds in ([], ["mount:."]):  # an agent without its directory has never mounted anything
+    holds = select_holds(uses.holds, *STORAGE_KINDS)
+    if holds in ([], [str(MountName("."))]):  # an agent without its directory has never mounted anything
         return []
-    directory = next((name.removeprefix("mount:") for name in holds if name.startswith("mount:")), "")
+    directory = next(iter(MountName.list_targets(holds)), "")
     if part.sid.startswith("disk:"):  # its exclusive uses tell the volumes of one group apart
         return [_Storage(split_disk(part.config["disk"])[0], directory, frozenset((*holds, *uses.exclusive)))]
     parameters = part.config.get("parameters", {}) if part.sid.startswith("ocf:") else {}

@@ -10,7 +10,7 @@ from hacore.admin.api.configuration import Draft
 from hacore.admin.api.goals import Goal, Obstacles, explain_findings
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.hold_findings import check_side_effects
-from hacore.core.documents.resources import NOTHING
+from hacore.core.documents.hold_names import NOTHING
 from hacore.core.errors import OperationFailedError
 from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.service_results import NO_HOLDS, HoldsReport

@@ -11,7 +11,16 @@ from shlex import quote
 from typing import TYPE_CHECKING
 
 from hacore.admin.api.refusals import ReplaceableError, Replacement, UndeclaredError, raise_refusals
-from hacore.core.documents.resources import NOTHING, Resource
+from hacore.core.documents.hold_names import (
+    NOTHING,
+    AddressName,
+    ContainerName,
+    GuestName,
+    MountName,
+    list_kinds,
+    parse_hold,
+)
+from hacore.core.documents.resources import Resource
 from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.operations.driver import Part, ServiceError
 
@@ -20,13 +29,13 @@ if TYPE_CHECKING:
     from hacore.services.systemd import UnitProperties
 
 _NEEDS = {
-    "(?:docker|podman)(?:-compose)?": ("container", "use the type container, or declare --holds container:NAME"),
+    "(?:docker|podman)(?:-compose)?": (ContainerName.kind, "use the type container, or declare --holds container:NAME"),
     "nerdctl|ctr": (NOTHING, "a stop cannot find its containers, so use the type container with Docker or Podman"),
-    "virsh|virt-install": ("guest", "use the type libvirt, or declare --holds guest:NAME"),
-    "qm|pct": ("guest", "use the type vm or ct, or declare --holds guest:ID"),
-    "lxc|lxc-start|incus": ("guest", "declare --holds guest:NAME"),
+    "virsh|virt-install": (GuestName.kind, "use the type libvirt, or declare --holds guest:NAME"),
+    "qm|pct": (GuestName.kind, "use the type vm or ct, or declare --holds guest:ID"),
+    "lxc|lxc-start|incus": (GuestName.kind, "declare --holds guest:NAME"),
     r"systemd-mount|mount(?:\.[\w.-]+)?(?!\s+\|)": (  # `mount | grep` only lists
-        "mount",
+        MountName.kind,
         "use `hacore add --disk` or the type ocf with heartbeat:Filesystem, or declare --holds mount:/DIRECTORY",
     ),
 }
@@ -66,21 +75,24 @@ def check_holds(sid: str, resource: Resource) -> None:
 
 def _check_name(sid: str, name: str) -> None:
     """Raise InvalidInputError for an address or a mount that the kernel writes otherwise: no stop would find it."""
-    kind, _, given = name.partition(":")
-    wanted = realpath(given) if kind == "mount" else given
-    if kind == "address":
-        try:
-            wanted = str(ip_address(given))
-        except ValueError as problem:
-            raise InvalidInputError.about(sid, str(problem)) from None
-    if given != wanted:
-        raise InvalidInputError.about(sid, f"write {name} as {kind}:{wanted}")
+    match parse_hold(name):
+        case MountName(point):
+            wanted = str(MountName(realpath(point)))
+        case AddressName(address):
+            try:
+                wanted = str(AddressName(str(ip_address(address))))
+            except ValueError as problem:
+                raise InvalidInputError.about(sid, str(problem)) from None
+        case _:
+            return
+    if name != wanted:
+        raise InvalidInputError.about(sid, f"write {name} as {wanted}")
 
 
 def _check_proc(sid: str, part: Part, holds: Collection[str]) -> Iterator[RefusedError]:
     command = part.config.get("command", "")
     line = " ".join(command) if isinstance(command, list) else command
-    return _check_line(sid, line, _list_kinds(holds), part.config.get("user") or "root")
+    return _check_line(sid, line, list_kinds(holds), part.config.get("user") or "root")
 
 
 def _check_units(sid: str, part: Part, resource: Resource) -> Iterator[RefusedError]:
@@ -92,8 +104,8 @@ def _check_units(sid: str, part: Part, resource: Resource) -> Iterator[RefusedEr
 
     units = _read_units(part)
     mounts = list_pulled_in_mounts(part.sid, [unit.id for unit in units])
-    kinds = _list_kinds(resource.holds)
-    lacks_containers = kinds.isdisjoint({"container", NOTHING})
+    kinds = list_kinds(resource.holds)
+    lacks_containers = kinds.isdisjoint({ContainerName.kind, NOTHING})
     for unit in units:
         commands = (*unit.exec_condition, *unit.start_commands, *unit.exec_stop, *unit.exec_stop_post)
         lines = [command.line for command in commands]
@@ -106,7 +118,7 @@ def _check_units(sid: str, part: Part, resource: Resource) -> Iterator[RefusedEr
             yield _refuse_project(sid, project)
         for line in lines:
             has_known_containers = project or (is_quadlet and _PODMAN_LINE.match(line))
-            yield from _check_line(sid, line, {*kinds, "container"} if has_known_containers else kinds, "root")
+            yield from _check_line(sid, line, {*kinds, ContainerName.kind} if has_known_containers else kinds, "root")
     provided = {*resource.holds, *_list_own_mounts(list_parts(sid, resource.config))}
     for hold, mount_unit in mounts.items():
         if NOTHING not in kinds and hold not in provided:
@@ -132,17 +144,13 @@ def _list_own_mounts(parts: Sequence[Part]) -> set[str]:
     from hacore.services.registry import describe_service
 
     holds = {name for part in parts for name in describe_service(part.sid, part.config).holds}
-    points = [name.removeprefix("mount:") for name in holds if name.startswith("mount:")]
+    points = MountName.list_targets(holds)
     points += [mount.point for mount in read_mounts("self") if name_pool_of(mount) in holds - {""}]
-    return {f"mount:{realpath(point)}" for point in points}
-
-
-def _list_kinds(holds: Collection[str]) -> set[str]:
-    return {name.partition(":")[0] for name in holds}
+    return {str(MountName(realpath(point))) for point in points}
 
 
 def _refuse_project(sid: str, project: ComposeProject) -> RefusedError:
-    hold = f"container:{project.name}"
+    hold = str(ContainerName(project.name))
     return UndeclaredError(
         f"{sid} starts the Compose project {project.name}, which may outlast its stop, so it could run twice; "
         f"declare --holds {quote(hold)}",

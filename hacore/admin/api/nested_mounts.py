@@ -13,6 +13,7 @@ from pathlib import PurePosixPath
 from msgspec import Struct
 
 from hacore.admin.api.configuration import Draft
+from hacore.core.documents.hold_names import MountName
 from hacore.core.documents.resources import Resource
 from hacore.core.errors import RefusedError
 from hacore.core.manager.queries import list_managed
@@ -70,5 +71,4 @@ def _list_managed_mounts(sid: str, resource: Resource) -> list[_Mount]:
 
 
 def _select_mounts(sid: str, holds: Iterable[str], *, is_disk: bool = False) -> list[_Mount]:
-    directories = (name.removeprefix("mount:") for name in holds if name.startswith("mount:"))
-    return [_Mount(sid, PurePosixPath(directory), is_disk) for directory in directories]
+    return [_Mount(sid, PurePosixPath(directory), is_disk) for directory in MountName.list_targets(holds)]

@@ -7,6 +7,7 @@ from pathlib import Path
 from hacore.admin.api.configuration import Draft
 from hacore.admin.api.store_access import describe_service
 from hacore.core.documents.findings_report import POOLS
+from hacore.core.documents.hold_names import PoolName
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.pool_protection import explain_unprotected, read_pool_reports
 from hacore.core.documents.resources import Resource
@@ -16,13 +17,12 @@ from hacore.node.config.machine import load_config
 
 def refuse_unprotected_pools(directory: Path, draft: Draft, sid: str) -> None:
     """Raise RefusedError if the service gains such a pool. That of an exported pool shows only at its first start."""
-    gained = _list_pool_holds(sid, draft.services[sid])
+    gained = _list_pools(sid, draft.services[sid])
     if old := draft.old.services.get(sid):
-        gained -= _list_pool_holds(sid, old)
+        gained -= _list_pools(sid, old)
     if not gained:
         return
     from hacore.node.reports.pools import read_pool_report
-    from hacore.services.holds.zfs_pool import select_pools
 
     config = load_config(directory)
     reports = read_pool_reports(draft.snapshot)
@@ -31,7 +31,7 @@ def refuse_unprotected_pools(directory: Path, draft: Draft, sid: str) -> None:
         own_node = config.node or nodes[0]
         reports[own_node] = read_pool_report(shares_machine=config.is_local)
         nodes.append(own_node)
-    for pool in select_pools(gained):
+    for pool in sorted(gained):
         for node in nodes:
             if reason := explain_unprotected(pool, node, reports):
                 risk = f"ZFS would let two nodes import the pool {pool}"
@@ -42,6 +42,6 @@ def refuse_unprotected_pools(directory: Path, draft: Draft, sid: str) -> None:
             raise RefusedError(f"{POOLS.explain_refusal(node, sid)}; {removal}")
 
 
-def _list_pool_holds(sid: str, resource: Resource) -> set[str]:
+def _list_pools(sid: str, resource: Resource) -> set[str]:
     holds = (*describe_service(sid, resource.config).holds, *resource.holds)
-    return {name for name in holds if name.startswith("pool:")}
+    return set(PoolName.list_targets(holds))

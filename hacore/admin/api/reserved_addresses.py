@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 from hacore.admin.api.store_access import StoreConnection
 from hacore.admin.machine.relay import read_health
 from hacore.core.documents.findings_report import ADDRESSES, AddressRole
+from hacore.core.documents.hold_names import AddressName
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import Config, ServiceError
@@ -30,7 +31,8 @@ ADVICE = "choose a free address of that network"
 
 def list_taken_addresses(sid: str, config: Config, holds: Collection[str] = ()) -> set[str]:
     """Return the IP addresses that the service configures or declares."""
-    names, addresses = [name.removeprefix("address:") for name in holds], set()
+    names = AddressName.list_targets(holds)
+    addresses = set()
     with suppress(ServiceError):  # this machine may lack its driver
         names += list_exclusive_uses(sid, config)
     for name in names:

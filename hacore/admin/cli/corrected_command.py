@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from hacore.admin.api.refusals import ReplaceableError, UndeclaredError, raise_refusals, split_refusals
+from hacore.core.documents.hold_names import ContainerName, parse_hold
 from hacore.core.errors import RefusedError
 
 
@@ -44,8 +45,8 @@ def _drop_container_holds(words: Sequence[str]) -> list[str]:
     """Return the words without declarations of containers, which the type ``container`` manages itself."""
     kept: list[str] = []
     for word in words:
-        if kept[-1:] == ["--holds"] and word.startswith("container:"):
+        if kept[-1:] == ["--holds"] and isinstance(parse_hold(word), ContainerName):
             kept.pop()
-        elif not word.startswith("--holds=container:"):
+        elif not word.startswith(f"--holds={ContainerName.kind}:"):
             kept.append(word)
     return kept

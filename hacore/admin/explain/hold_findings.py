@@ -6,8 +6,8 @@ import shlex
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.status_types import ServiceStatus
+from hacore.core.documents.hold_names import NOTHING
 from hacore.core.documents.names import join_names
-from hacore.core.documents.resources import NOTHING
 from hacore.core.documents.unowned import Unowned, describe_missing, unowned_of
 from hacore.core.findings.codes import Findings, WarningCode
 from hacore.core.findings.phrases import Remedy, advise_command, join_remedies, join_texts

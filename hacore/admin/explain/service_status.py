@@ -14,6 +14,7 @@ from hacore.core.documents.checks import (
     has_unmonitored_part,
     is_unmonitored,
 )
+from hacore.core.documents.hold_names import AddressName
 from hacore.core.documents.lrm_status import NO_ANSWER
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES, UNREADABLE, ServiceRecord, Status
 from hacore.core.documents.node_reports import (
@@ -112,7 +113,7 @@ def _list_addresses(view: EvidenceView, sid: str) -> list[str]:
     if not (resource and view.describe):
         return []
     holds = (*view.describe(sid, resource.config).holds, *resource.holds)
-    return [name.removeprefix("address:") for name in holds if name.startswith("address:")]
+    return AddressName.list_targets(holds)
 
 
 def _list_members(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from shlex import quote
 
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.core.documents.hold_names import PoolName
 from hacore.core.documents.late_mounts import advise_on_late_mount, describe_late_mount
 from hacore.core.documents.local_data import advise_on_local_data, describe_local_data
 from hacore.core.documents.names import join_names
@@ -43,7 +44,7 @@ def check_pools(view: ClusterView, sid: str, node: str) -> Findings:
     if resource is None:
         return
     managed = view.describe(sid, resource.config).holds if view.describe else ()
-    pools = [name.removeprefix("pool:") for name in (*managed, *resource.holds) if name.startswith("pool:")]
+    pools = PoolName.list_targets((*managed, *resource.holds))
     if not pools:
         return
     from hacore.core.documents import pool_protection  # noqa: PLC0415 - most clusters have no pools

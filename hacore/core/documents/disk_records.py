@@ -16,10 +16,9 @@ from msgspec.structs import replace
 
 from hacore.core.documents.disk_names import is_unstable
 from hacore.core.documents.document_codec import make_reader
+from hacore.core.documents.hold_names import VolumeGroupName
 
 IDENTITIES = "identities"
-VOLUME_GROUP = "vg:"
-"""Begins the name of a volume group."""
 
 
 class DiskRecord(Struct, frozen=True, omit_defaults=True):
@@ -62,7 +61,7 @@ def put_record(records: Mapping[str, DiskRecord], name: str, record: DiskRecord)
 def replace_identity(records: Mapping[str, DiskRecord], old: str, new: str) -> DiskRecords:
     """Return the records after an operator has accepted a disk. A volume group is accepted with its file systems."""
     names = [name for name, record in records.items() if record.identity == old]
-    groups = [name.removeprefix(VOLUME_GROUP) for name in names if name.startswith(VOLUME_GROUP)]
+    groups = VolumeGroupName.list_targets(names)
     volumes = tuple(f"/dev/{group}/" for group in groups)
     kept = {name: record for name, record in records.items() if not name.startswith(volumes)}
     return kept | {name: replace(records[name], identity=new) for name in names}

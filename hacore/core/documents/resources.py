@@ -1,7 +1,6 @@
 """The configuration of the services: as operators have written it, and as the master has admitted it."""
 
 # No `from __future__ import annotations`: msgspec would compile the text of each annotation in every process.
-import re
 from operator import attrgetter
 from typing import Annotated, Any
 
@@ -10,6 +9,7 @@ from msgspec import Struct
 from hacore.core.documents.attachments import order_parts
 from hacore.core.documents.document_codec import make_reader
 from hacore.core.documents.document_keys import ADMITTED, RESOURCES
+from hacore.core.documents.hold_names import check_declaration
 from hacore.core.documents.memory_sizes import parse_memory
 from hacore.core.documents.setting_fields import ISOLATION_POLICIES, MAX_FACTOR, Setting, find_settings
 from hacore.core.documents.settings_document import Settings
@@ -20,17 +20,6 @@ REQUESTED_STATES = {
     "disabled": "does not run, and stays assigned to its node; also resets the state error",
     "ignored": "not managed: neither monitored, started, stopped nor recovered",
 }
-
-
-NOTHING = "nothing"
-"""In ``holds``: the service calls an engine or ``mount``, but nothing is left of that after its stop."""
-STORAGE_HOLDS = ("mount:", "vg:", "pool:", "luks:")
-"""How the names of the holds begin that are storage."""
-_HOLD_PATTERN = re.compile(
-    r"(?!.*,\w+:)"  # a list with commas would be one name, which no stop finds
-    rf"({NOTHING}|container:[\w.-]+|guest:[^/]+|unit:[^/]+\.(service|scope)|mount:(/[^/]+)+|address:[0-9a-f.:]+"
-    r"|(vg|pool|luks):\w[\w+.-]*)"
-)
 
 
 class ServiceConfig(Struct):
@@ -80,7 +69,7 @@ class ServiceConfig(Struct):
     member_health: dict[str, Any] = {}
     """The same for the parts of a group, by name."""
     holds: list[str] = []
-    """What it holds outside its processes, such as ``container:web``; or NOTHING. These are monitored, and a stop
+    """What it holds outside its processes, such as ``container:web``; or ``nothing``. These are monitored, and a stop
     waits for their end."""
     dismissed: list[str] = []
     """The side effects that an operator has declared not to belong to it: see hacore.core.documents.unowned."""
@@ -144,11 +133,7 @@ class Resource(ServiceConfig, omit_defaults=True):
         if self.memory:
             parse_memory(self.memory)
         for name in self.holds:
-            if not _HOLD_PATTERN.fullmatch(name):
-                raise ValueError(
-                    f"holds has '{name}'; write container:NAME, guest:NAME, mount:/DIRECTORY, address:IP, "
-                    f"unit:NAME.service, vg:NAME, pool:NAME, luks:NAME or {NOTHING}"
-                )
+            check_declaration(name)
 
     def is_safe_to_kill(self, settings: Settings) -> bool:
         """Whether an operator has declared that its node may kill it, and stay up. See hacore.core.evidence.reset."""

@@ -11,8 +11,9 @@ from hashlib import sha256
 from typing import TypeAlias
 
 from hacore.core.documents.document_keys import ADMITTED, RESOURCES
+from hacore.core.documents.hold_names import NOTHING, STORAGE_KINDS, UnitName, parse_hold
 from hacore.core.documents.manager_status import status_summary_of
-from hacore.core.documents.resources import NOTHING, STORAGE_HOLDS, admitted_of, resources_of
+from hacore.core.documents.resources import admitted_of, resources_of
 from hacore.core.protocol.description_requests import UNKNOWN_USE, ServiceDescription, ServiceFacts
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Snapshot
@@ -30,9 +31,12 @@ def digest_uses(names: Iterable[str]) -> set[str]:
     """Return digests of uses and holds. Two services may use the same thing only if they have a digest in common."""
     digests = set()
     for name in names:
-        if name.startswith(("/dev/", *STORAGE_HOLDS)):  # a label, a UUID and a path may all name one disk
+        hold = parse_hold(name)
+        if name.startswith("/dev/") or isinstance(
+            hold, STORAGE_KINDS
+        ):  # a label, a UUID and a path may all name one disk
             digests.add(_ANY_STORAGE)
-        elif name.startswith("unit:"):  # it may be an alias of another unit, or a wrapper that starts one
+        elif isinstance(hold, UnitName):  # it may be an alias of another unit, or a wrapper that starts one
             digests.add(_ANY_UNIT)
         elif name != NOTHING:
             digests.add(sha256(name.encode(errors="replace")).hexdigest()[:_DIGEST_LENGTH])

@@ -9,7 +9,7 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.resources import NOTHING
+from hacore.core.documents.hold_names import NOTHING, MountName, select_holds
 from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.evidence.side_effects import (
@@ -104,7 +104,7 @@ class Footprints(Struct, frozen=True):
         if part.sid.startswith("disk:"):
             return True
         with suppress(ServiceError):
-            return any(name.startswith("mount:") for name in self.host.read(part).managed)
+            return bool(select_holds(self.host.read(part).managed, MountName))
         return False
 
     def record_start(self, part: Part, managed: tuple[str, ...], *, is_watched: bool) -> None:

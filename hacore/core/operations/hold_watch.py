@@ -12,6 +12,7 @@ from math import inf
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.hold_names import AddressName, ContainerName, MountName, UnitName, select_holds
 from hacore.core.evidence.hold_rules import HoldVerdict, judge_hold
 from hacore.core.evidence.observations import Unknown
 from hacore.core.evidence.side_effects import Footprint
@@ -104,7 +105,7 @@ class HoldWatch:
         for part in self._service.parts:
             uses = self._service.host.list_exclusive_uses(part.sid, part.config)
             if any(map(is_timer, uses)):
-                jobs += [f"unit:{use}" for use in uses if use.endswith(".service")]
+                jobs += [str(UnitName(use)) for use in uses if use.endswith(".service")]
         return jobs
 
     def _may_any_run(self, jobs: Collection[str]) -> bool:
@@ -118,9 +119,8 @@ class HoldWatch:
         # The agent docker-compose reported a project as running while only one of its two containers was left.
         owners = {}
         for part in self._service.parts:
-            for name in self._footprints[part.sid].managed:
-                if name.startswith("container:"):
-                    owners[name] = part
+            for name in select_holds(self._footprints[part.sid].managed, ContainerName):
+                owners[name] = part
         return owners
 
     def _find_start_s(self) -> float:
@@ -132,7 +132,7 @@ class HoldWatch:
         """Return the parts that may have created a declared hold. An agent for an address or a mount has not."""
         parts = []
         for part in self._service.parts:
-            is_plain = any(name.startswith(("address:", "mount:")) for name in self._footprints[part.sid].managed)
+            is_plain = bool(select_holds(self._footprints[part.sid].managed, AddressName, MountName))
             if self._service.host.get_driver(part.sid).runs_commands and not is_plain:
                 parts.append(part)
         return parts or self._service.parts

@@ -14,7 +14,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from hacore.core.documents.resources import NOTHING
+from hacore.core.documents.hold_names import NOTHING
 from hacore.core.evidence.verdicts import YES, Context, judge
 from hacore.core.operations.driver import (
     Config,

@@ -19,7 +19,7 @@ from typing import TypeVar, cast
 
 from msgspec.structs import replace
 
-from hacore.core.documents.resources import STORAGE_HOLDS
+from hacore.core.documents.hold_names import STORAGE_KINDS, AddressName, select_holds
 from hacore.core.evidence.observations import Observations, PendingStart, Report, Unknown
 from hacore.core.evidence.verdicts import (
     NO,
@@ -132,7 +132,7 @@ class Service:
         holds: Sequence[str] = ()
         with suppress(ServiceError):  # with an invalid configuration, the part does not run
             holds = driver.describe_uses(part.sid, part.config).holds
-        return isinstance(driver, Replicated) or any(name.startswith(("address:", *STORAGE_HOLDS)) for name in holds)
+        return isinstance(driver, Replicated) or bool(select_holds(holds, AddressName, *STORAGE_KINDS))
 
     def select(self, capability: Callable[..., D]) -> Iterator[tuple[D, Part]]:
         """Yield the parts whose drivers are instances of the class ``capability``."""

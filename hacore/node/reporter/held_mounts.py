@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.hold_names import MountName, PoolName
 from hacore.linux import procfs
 from hacore.linux.procfs import Mount
 from hacore.services.holds.mount import NETWORK_FILESYSTEMS
@@ -17,8 +18,8 @@ def list_held_mounts(duties: NodeDuties, sid: str) -> list[Mount]:
     if resource is None:
         return []
     holds = [*describe_service(sid, resource.config).holds, *resource.holds]
-    points = {os.path.realpath(name.removeprefix("mount:")) for name in holds if name.startswith("mount:")}
-    pools = {name.removeprefix("pool:") for name in holds if name.startswith("pool:")}
+    points = {os.path.realpath(point) for point in MountName.list_targets(holds)}
+    pools = PoolName.list_targets(holds)
     if not (points or pools):
         return []
     found = {}

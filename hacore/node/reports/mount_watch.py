@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.hold_names import PoolName, parse_hold
 from hacore.core.documents.node_reports import LATE_MOUNTS_REPORT, SEEN_DISKS_REPORT, LateMountReport
 from hacore.core.documents.unowned import list_declared
 from hacore.core.operations.driver import ServiceError
@@ -16,10 +17,10 @@ from hacore.linux.file_access import read_attribute
 from hacore.linux.shared_storage import is_local
 from hacore.node.reports.collectors import Collector
 from hacore.services.execution.helper_process import run
+from hacore.services.holds.mount import name_mount
 from hacore.services.holds.zfs_pool import STATISTICS, name_pool_of
 from hacore.services.local_host import open_service
 from hacore.services.stable_names import BLKID_FOUND_NOTHING, BLKID_TIMEOUT_S, locate_in_sysfs, read_number
-from hacore.services.workloads import printable
 
 _CONNECTED_ON_DEMAND = ("/session", "/nvme-fabrics/", "/block/nbd", "/block/rbd")
 """Parts of the paths in sysfs of iSCSI, NVMe over fabrics, NBD and RBD."""
@@ -55,11 +56,11 @@ class LateMountCollector(Collector[dict[str, LateMountReport]]):
 
     def _identify(self, name: str) -> list[str]:
         """Return the UUIDs on the mount's disk; none if any node may be able to use that disk."""
-        mounts = [mount for mount in self._mounts if f"mount:{printable(mount.point)}" == name]
+        mounts = [mount for mount in self._mounts if name_mount(mount) == name]
         if not mounts:
             return []
-        if pool := name_pool_of(mounts[-1]):
-            return procfs.read_text(STATISTICS / pool.removeprefix("pool:") / "guid").split()
+        if isinstance(pool := parse_hold(name_pool_of(mounts[-1])), PoolName):
+            return procfs.read_text(STATISTICS / pool.target / "guid").split()
         source = mounts[-1].source
         if not read_number(source):
             return []

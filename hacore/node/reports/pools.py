@@ -6,6 +6,7 @@ import shutil
 from contextlib import suppress
 
 from hacore.core.documents.findings_report import PoolReport
+from hacore.core.documents.hold_names import PoolName
 from hacore.core.operations.driver import ServiceError
 from hacore.services.holds.zfs_pool import ZfsPool, list_imported_pools, read_host_id
 
@@ -15,7 +16,7 @@ def read_pool_report(*, shares_machine: bool) -> PoolReport:
     lacking = []
     for pool in list_imported_pools():
         with suppress(ServiceError):  # the monitor reports a pool that does not answer
-            if ZfsPool(pool).lacks_multihost(f"pool:{pool}"):
+            if ZfsPool(pool).lacks_multihost(str(PoolName(pool))):
                 lacking.append(pool)
     host_id = read_host_id()
     is_relevant = bool(host_id or shutil.which("zpool")) and not shares_machine

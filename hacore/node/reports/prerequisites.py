@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TypeAlias
 
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.hold_names import AddressName, MountName, list_kinds
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack, checked_entry
 from hacore.core.documents.resources import Resource
 from hacore.core.operations.driver import (
@@ -109,7 +110,7 @@ class _PartCheck:
             is_device = isinstance(problem, MissingDeviceError)
             is_per_node = isinstance(problem, NotProvisionedError) and not is_device
             # An address provides nothing, a file system no device, and a volume group no other one.
-            futile = {"address", "mount", *self._own_kinds} if is_device else {"address"}
+            futile = {AddressName.kind, MountName.kind, *self._own_kinds} if is_device else {AddressName.kind}
             has_provider = any(kinds.isdisjoint(futile) for kinds in self._earlier_kinds)
             if isinstance(problem, ForeignDiskError):  # the name is taken, whatever starts first
                 has_provider = False
@@ -121,7 +122,7 @@ class _PartCheck:
 def _list_held_kinds(service: Service, part: Part) -> set[str]:
     """Return the kinds of the holds that the part is known to manage, such as ``mount``."""
     uses = service.host.get_driver(part.sid).describe_uses(part.sid, part.config)
-    return {name.partition(":")[0] for name in uses.holds}
+    return list_kinds(uses.holds)
 
 
 def _read_stamp(file: str) -> tuple[int, int] | None:
@@ -220,17 +221,16 @@ def _find_lost_networks(duties: NodeDuties, networks: Sequence[str]) -> dict[str
     for network in networks:
         for sid, resource in duties.resources.items():
             holds = (*describe_service(sid, resource.config).holds, *resource.holds)
-            if any(_is_address_in(name, network) for name in holds):
+            if any(_is_address_in(address, network) for address in AddressName.list_targets(holds)):
                 text = f"this node has lost the network {network}, in which other nodes reach each other"
                 reason = Reason(Cause.OTHER, sid, text, advice="check its interface, and the port of its switch")
                 lacks[sid] = Lack(reason, is_per_node=True, is_network=True)
     return lacks
 
 
-def _is_address_in(hold: str, network: str) -> bool:
-    kind, _, address = hold.partition(":")
+def _is_address_in(address: str, network: str) -> bool:
     with suppress(ValueError):  # an agent's parameter may be any text
-        return kind == "address" and ip_address(address) in ip_network(network)
+        return ip_address(address) in ip_network(network)
     return False
 
 

@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.start_permissions import PermissionChange, decide_permission
+from hacore.core.documents.hold_names import MountName, select_holds
 from hacore.core.evidence.units import is_down
 from hacore.core.operations.driver import Part, ServiceError, possible_configs
 from hacore.core.operations.service import Service
@@ -170,7 +171,7 @@ class ConditionKeeper:
             service = Service(self._workers, sid, config)
             for driver, part in service.select(SystemdDriver):
                 driver.validate(part.sid, part.config)
-                mounts = [hold for hold in describe_service(sid, config).holds if hold.startswith("mount:")]
+                mounts = select_holds(describe_service(sid, config).holds, MountName)
                 yield _ManagedUnit(sid, part, service.is_group, (*resource.holds, *mounts))
 
     # ---------------------------------------------------------------------------------------------------- drop-ins

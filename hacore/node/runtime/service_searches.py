@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import partial
 
 from hacore.core.daemons.assignments import MAX_PROBES
+from hacore.core.documents.hold_names import ContainerName, UnitName, parse_hold, select_holds
 from hacore.core.evidence.verdicts import UNKNOWN, judge
 from hacore.core.operations.driver import Part, ServiceError, as_service_error
 from hacore.core.operations.searches import CopySearch, is_present, shows_copy
@@ -122,7 +123,7 @@ class CopyFinder(CopySearch):
             container_ownership.refuse_foreign(hold, foreign)
 
     def stop_hold(self, job: Job, name: str) -> None:
-        if not name.startswith("container:"):
+        if not isinstance(parse_hold(name), ContainerName):
             super().stop_hold(job, name)
             return
         with as_service_error(name):
@@ -148,18 +149,17 @@ class CopyFinder(CopySearch):
             return self.workers.list_parts(job.sid, job.config)
         return []
 
-    def _list_managed(self, part: Part, kind: str) -> list[str]:
-        """Return the holds of one kind, such as ``unit``, that the part's type manages."""
+    def _list_managed(self, part: Part) -> Sequence[str]:
+        """Return the holds that the part's type manages."""
         with suppress(ServiceError):
-            holds = self.workers.get_driver(part.sid).describe_uses(part.sid, part.config).holds
-            return [name for name in holds if name.startswith(f"{kind}:")]
-        return []
+            return self.workers.get_driver(part.sid).describe_uses(part.sid, part.config).holds
+        return ()
 
     def _list_agent_containers(self, part: Part) -> list[str]:
-        return self._list_managed(part, "container") if part.sid.startswith("ocf:") else []
+        return select_holds(self._list_managed(part), ContainerName) if part.sid.startswith("ocf:") else []
 
     def _read_definition(self, parts: Sequence[Part]) -> Definition:
-        units = [name.removeprefix("unit:") for part in parts for name in self._list_managed(part, "unit")]
+        units = [unit for part in parts for unit in UnitName.list_targets(self._list_managed(part))]
         return Definition.read(parts, units)
 
     def is_shared(self, part: Part) -> bool:

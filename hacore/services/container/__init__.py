@@ -30,6 +30,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from hacore.core.documents.hold_names import ContainerName
 from hacore.core.evidence.observations import Leftover, MainProcess, Observations, Processes, Report, Software
 from hacore.core.evidence.verdicts import judge
 from hacore.core.operations.driver import (
@@ -130,7 +131,8 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
     def describe_uses(sid: str, config: Config) -> Uses:
         """Return the name of the container or project, and the Compose file."""
         files = [os.path.normpath(str(config["compose"]))] if "compose" in config else []
-        return Uses([f"the container {sid.partition(':')[2]}", *files], holds=[sid])
+        name = sid.partition(":")[2]
+        return Uses([f"the container {name}", *files], holds=[str(ContainerName(name))])
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""

@@ -21,7 +21,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from hacore.core.documents.disk_names import split_disk
-from hacore.core.documents.disk_records import VOLUME_GROUP
+from hacore.core.documents.hold_names import MountName, PoolName, VolumeGroupName
 from hacore.core.evidence.observations import HeldResource, Observations, Report
 from hacore.core.operations.driver import (
     Config,
@@ -89,15 +89,15 @@ class DiskDriver(DiskUser, Inspectable, Killable):
         joint_holds = []
         if pool := _POOL.fullmatch(device):
             exclusive.append(zfs_pool.name_use(pool[1]))
-            holds.append(f"pool:{pool[1]}")
+            holds.append(str(PoolName(pool[1])))
         elif volume := volume_group.parse_volume_path(device):
             group = volume_group.name_use(volume[0])
             exclusive += [group, f"{volume[1]} in {group}"]
-            holds.append(f"vg:{volume[0]}")
-            joint_holds.append(f"vg:{volume[0]}")
+            joint_holds.append(str(VolumeGroupName(volume[0])))
+            holds += joint_holds
         if directory:
             exclusive.append(name_disk(device))
-            holds.append(f"mount:{directory}")
+            holds.append(str(MountName(directory)))
         return Uses(exclusive, [sid, *exclusive, *holds], holds, joint_holds)
 
     @staticmethod
@@ -108,7 +108,7 @@ class DiskDriver(DiskUser, Inspectable, Killable):
             return [PoolDisk(device)]
         disks: list[Disk] = []
         if volume := volume_group.parse_volume_path(device):
-            disks.append(VolumeGroupDisk(VOLUME_GROUP + volume[0]))
+            disks.append(VolumeGroupDisk(str(VolumeGroupName(volume[0]))))
         if directory:
             disks.append(FileSystemDisk(device, directory))
         return disks

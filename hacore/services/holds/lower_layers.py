@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from hacore.core.documents.hold_names import LuksName, VolumeGroupName
 from hacore.core.operations.driver import Starters
 from hacore.linux.file_access import read_attribute
 from hacore.services.holds.raid_array import check_arrays_below
@@ -21,9 +22,9 @@ def list_lower_devices(device: Path) -> list[Path]:
 def name_provider(device: Path) -> str:
     """Return the hold that has created this device in sysfs, such as ``vg:files``; "" if there is none."""
     if _is_luks(device):
-        return f"luks:{read_attribute(device / 'dm/name')}"
+        return str(LuksName(read_attribute(device / "dm/name")))
     volume = find_active_volume(f"/dev/{device.name}")
-    return f"vg:{volume.group}" if volume else ""
+    return str(VolumeGroupName(volume.group)) if volume else ""
 
 
 def find_volume(name: str) -> tuple[str, str] | None:

@@ -7,6 +7,7 @@ import re
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
+from hacore.core.documents.hold_names import MountName
 from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.operations.driver import MissingDeviceError, Starters
@@ -58,8 +59,13 @@ class MountKind(HoldKind):
         return bool(mounts) and all(mount.filesystem in NETWORK_FILESYSTEMS for mount in mounts)
 
 
+def name_mount(mount: Mount) -> str:
+    """Return the mount as a hold."""
+    return str(MountName(printable(mount.point)))
+
+
 def _list_own_mounts_on(name: str) -> list[procfs.Mount]:
-    return [mount for mount in procfs.read_own_mounts() if f"mount:{printable(mount.point)}" == name]
+    return [mount for mount in procfs.read_own_mounts() if name_mount(mount) == name]
 
 
 class MountHold(Hold):
@@ -195,7 +201,7 @@ def list_shared_mounts() -> dict[str, bool]:
     mounts = procfs.read_own_mounts()
     automatic = [mount.point for mount in mounts if mount.filesystem == "autofs"]
     return {
-        f"mount:{printable(mount.point)}": not mount.is_of_user
+        name_mount(mount): not mount.is_of_user
         for mount in filter(_may_be_shared, mounts)
         if not any(map(Path(mount.point).is_relative_to, automatic))
         if not _is_bind(mount, mounts)
@@ -209,7 +215,7 @@ def list_disk_mounts() -> set[str]:
     """
     mounts = procfs.read_own_mounts()
     return {
-        f"mount:{printable(mount.point)}"
+        name_mount(mount)
         for mount in mounts
         if _is_on_disk(mount) and mount.filesystem not in NETWORK_FILESYSTEMS
         if not (mount.is_read_only or mount.is_of_user or mount.point in _BOOT_POINTS or _is_bind(mount, mounts))
@@ -236,4 +242,4 @@ def _list_mounts() -> set[str]:
     tables = procfs.read_genuine_mount_tables()
     others = (mount for _, table in tables for mount in table if mount.device not in devices)
     mounts = (*own, *filter(_may_be_shared, others))
-    return {f"mount:{printable(mount.point)}" for mount in mounts if mount.filesystem != "autofs"}
+    return {name_mount(mount) for mount in mounts if mount.filesystem != "autofs"}

@@ -6,12 +6,13 @@ import os
 import shlex
 import shutil
 import sys
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
+from hacore.core.documents.hold_names import PoolName
 from hacore.core.operations.driver import MissingDeviceError, NotProvisionedError, ServiceError, Starters
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id
@@ -39,12 +40,8 @@ def name_use(pool: str) -> str:
 
 def name_pool_of(mount: Mount) -> str:
     """Return the hold to which the mount belongs; "" if it is no dataset or snapshot of ZFS."""
-    return "pool:" + mount.source.replace("@", "/").partition("/")[0] if mount.filesystem == "zfs" else ""
-
-
-def select_pools(holds: Iterable[str]) -> list[str]:
-    """Return the names of the pools among the holds."""
-    return sorted({name.removeprefix("pool:") for name in holds if name.startswith("pool:")})
+    pool = mount.source.replace("@", "/").partition("/")[0]
+    return str(PoolName(pool)) if mount.filesystem == "zfs" else ""
 
 
 def list_imported_pools() -> list[str]:

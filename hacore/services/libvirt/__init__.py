@@ -28,6 +28,7 @@ from contextlib import suppress
 from pathlib import Path
 from posixpath import normpath
 
+from hacore.core.documents.hold_names import GuestName
 from hacore.core.evidence.observations import MainProcess, Observations, Processes, Report, Unknown
 from hacore.core.evidence.verdicts import judge
 from hacore.core.operations.driver import (
@@ -94,7 +95,7 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
     @staticmethod
     def describe_uses(sid: str, config: Config) -> Uses:
         guest = LibvirtGuest(sid, config)
-        return Uses([f"the guest {guest.name}", normpath(guest.file)], holds=[f"guest:{guest.name}"])
+        return Uses([f"the guest {guest.name}", normpath(guest.file)], holds=[str(GuestName(guest.name))])
 
     # ------------------------------------------------------------------------------------------------------ observing
 
@@ -152,7 +153,8 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
         """Search for a definition of the guest in libvirt."""
         # Only a defined guest can have autostart or a managed save, or be started by libvirt-guests.
         guest = LibvirtGuest(sid, config)
-        name, managed = guest.name, (f"guest:{guest.name}",)
+        name = guest.name
+        managed = (str(GuestName(name)),)
         if not (LIBVIRT_DIR / f"qemu/{name}.xml").exists():
             return Starters((), managed=managed)
         dump = f"virsh dumpxml --inactive --security-info {shlex.quote(name)}"

@@ -29,6 +29,7 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import replace
 
+from hacore.core.documents.hold_names import UnitName
 from hacore.core.evidence.observations import Observations, Software, Unit, Units
 from hacore.core.evidence.units import (
     MACHINE_TARGET,
@@ -151,7 +152,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
     def describe_uses(sid: str, config: Config) -> Uses:
         """Return the unit's name, and for a timer also that of its job."""
         names = [name for name in (unit_name(sid, config), _name_job(sid, config)) if name]
-        return Uses(names, holds=[f"unit:{name}" for name in names])
+        return Uses(names, holds=[str(UnitName(name)) for name in names])
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the unit and its parts; once these are down, also the containers that a Quadlet has left."""
@@ -209,7 +210,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         if starters.found and (ENABLED_LINKS / reader.name).is_symlink() and reader.name != parts[0]:
             real_id = f"unit:{parts[0].removesuffix('.service')}"
             advice += (f"`systemctl disable` removes the alias {reader.name}, so use {real_id}",)
-        managed = (*(f"unit:{name}" for name in reader.properties), *unit_containers.list_lasting_holds(reader))
+        managed = (*(str(UnitName(name)) for name in reader.properties), *unit_containers.list_lasting_holds(reader))
         # systemd extends a stop to the units that require the stopped one, or are part of it.
         bound = {name: (*it.required_by, *it.consists_of) for name, it in links.items()}
         stopped = follow(reader.properties, lambda name: bound.get(name, ()))

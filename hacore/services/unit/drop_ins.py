@@ -11,6 +11,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from hacore.core.documents.hold_names import MountName, UnitName
 from hacore.core.evidence.units import MACHINE_TARGET, follow, is_service, is_trigger
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.unit_starters import find_starters
@@ -51,9 +52,9 @@ def list_covered(
 
 def _list_held(sid: str, holds: Collection[str]) -> list[str]:
     """Return the installed units that are among the holds, or that mount one."""
-    declared = systemd.read_units(sid, _select_names(holds, "unit:"))
+    declared = systemd.read_units(sid, UnitName.list_targets(holds))
     installed = [properties.id for properties in declared if _is_installed(properties)]
-    return [*installed, *list_exclusive_mounts(sid, _select_names(holds, "mount:"))]
+    return [*installed, *list_exclusive_mounts(sid, MountName.list_targets(holds))]
 
 
 def _read_pulled_in(sid: str, parts: Collection[str]) -> list[UnitProperties]:
@@ -74,10 +75,6 @@ def _add_dependents(held: Collection[str], candidates: Collection[UnitProperties
     # to do for that unit, and the service would run without its mount.
     required = {unit.id: (*unit.requires, *unit.binds_to) for unit in candidates if _is_installed(unit)}
     return follow(held, lambda name: (other for other in required if name in required[other]))
-
-
-def _select_names(holds: Collection[str], prefix: str) -> list[str]:
-    return [hold.removeprefix(prefix) for hold in holds if hold.startswith(prefix)]
 
 
 def _is_installed(properties: UnitProperties) -> bool:

@@ -14,6 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from hacore.core.documents.disk_names import is_unstable, split_disk
+from hacore.core.documents.hold_names import MountName
 from hacore.core.operations.driver import Config, Part, ServiceError
 from hacore.services import systemd
 from hacore.services.holds.boot_mounts import MountDefinition, list_definitions
@@ -36,8 +37,7 @@ class ManagedMount(Struct, frozen=True):
 def list_managed_mounts(sid: str, config: Config, holds: Collection[str]) -> list[ManagedMount]:
     """Return the mounts of the service's parts, and those that it declares. Raises :class:`ServiceError`."""
     mounts = list(filter(None, map(_find_mount_of, list_parts(sid, config))))
-    declared = [name.removeprefix("mount:") for name in holds if name.startswith("mount:")]
-    return [*mounts, *(ManagedMount("", directory) for directory in declared)]
+    return [*mounts, *(ManagedMount("", directory) for directory in MountName.list_targets(holds))]
 
 
 def _find_mount_of(part: Part) -> ManagedMount | None:

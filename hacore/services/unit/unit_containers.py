@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from hacore.core.documents.hold_names import ContainerName, select_holds
 from hacore.core.evidence.observations import Observations, Processes
 from hacore.core.operations.driver import Part, ServiceError, Starters
 from hacore.linux.file_access import read_head
@@ -28,7 +29,7 @@ def name_hold(unit: UnitProperties) -> str:
     cgroup_modes = [mode for command in unit.exec_start for mode in re.findall(r" --cgroups[= ](\S+)", command.line)]
     if not quadlets.runs_containers(Path(unit.source_path)) or cgroup_modes[-1:] == ["split"]:
         return ""
-    return f"container:{unit.id}"
+    return str(ContainerName(unit.id))
 
 
 def list_holds(home: Path, reader: UnitReader) -> list[str]:
@@ -36,7 +37,7 @@ def list_holds(home: Path, reader: UnitReader) -> list[str]:
     names = {*map(name_hold, reader.properties.values())}
     with suppress(ServiceError):  # a damaged footprint must not prevent a stop
         managed = LocalSideEffects(home).read(Part(reader.sid, {})).managed
-        names.update(name for name in managed if name.startswith("container:"))
+        names.update(select_holds(managed, ContainerName))
     return sorted(names - {""})
 
 

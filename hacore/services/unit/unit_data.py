@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
+from hacore.core.documents.hold_names import ContainerName
 from hacore.core.operations.driver import DataSources
 from hacore.linux.control_group import find_root
 from hacore.services import quadlets
@@ -18,7 +19,7 @@ def describe_data(sid: str, units: Collection[UnitProperties]) -> DataSources:
     """Return the sources of these units. Raises :class:`ServiceError`."""
     root = find_root()
     places = [place for unit in units for place in (*list_directories(unit), *_list_volumes(sid, unit))]
-    containers = [f"container:{unit.id}" for unit in units if quadlets.runs_containers(Path(unit.source_path))]
+    containers = [str(ContainerName(unit.id)) for unit in units if quadlets.runs_containers(Path(unit.source_path))]
     return DataSources(places, lambda: [pid for unit in units for pid in list_pids(unit, root)], containers)
 
 

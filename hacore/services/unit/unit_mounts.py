@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from hacore.core.documents.hold_names import MountName
 from hacore.core.evidence.units import MACHINE_TARGET
 from hacore.linux.shared_storage import MEMORY_FILESYSTEMS
 from hacore.services import systemd
@@ -18,7 +19,7 @@ def list_pulled_in_mounts(sid: str, units: Collection[str]) -> dict[str, str]:
     """
     pulled_in = {name for unit in systemd.read_units(sid, units) for name in unit.dependencies}
     names = sorted(name for name in pulled_in.difference(units) if name.endswith(".mount"))
-    return {f"mount:{mount.where}": mount.id for mount in _read_mounts(sid, names)}
+    return {str(MountName(mount.where)): mount.id for mount in _read_mounts(sid, names)}
 
 
 def list_exclusive_mounts(sid: str, points: Collection[str]) -> list[str]:

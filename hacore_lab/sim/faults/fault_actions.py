@@ -9,6 +9,7 @@ from typing import Any, TypeAlias
 
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RULES, SETTINGS
+from hacore.core.documents.hold_names import ContainerName, MountName
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.resources import Resource
@@ -46,7 +47,7 @@ def _can_hold(sid: str) -> bool:
 
 def misspell(sid: str) -> str:
     """Return a hold of the service that never exists."""
-    return f"container:typo-{sid.partition(':')[2]}"
+    return str(ContainerName(f"typo-{sid.partition(':')[2]}"))
 
 
 class FaultActions(RealState):
@@ -202,7 +203,7 @@ class FaultActions(RealState):
 
     def _mount_during_start(self) -> str:
         name = self._pick_node()
-        mount = f"mount:/mnt/{self.sim.next_number()}"
+        mount = str(MountName(f"/mnt/{self.sim.next_number()}"))
         self.nodes[name].side_effects.upcoming.append(mount)
         self.has_lasting_faults = True
         text = f"the unrelated {mount} appears during the next start on {name}"
@@ -216,7 +217,7 @@ class FaultActions(RealState):
     def _leak_container(self) -> str:
         """Let the starts of a service create a container that nothing ends. Every second one is declared."""
         sid = self._pick_sid()
-        container = f"container:{self.sim.next_number()}"
+        container = str(ContainerName(str(self.sim.next_number())))
         if not _can_hold(sid) or sid in self.services.leaking:
             return ""
         self.has_lasting_faults = True
@@ -233,7 +234,7 @@ class FaultActions(RealState):
     def give_container(self, sid: str) -> str:
         """Return the declared container of a service. A service that has none gets one, as if it had always had it."""
         if sid not in self.services.containers:
-            container = self.services.containers[sid] = f"container:{self.sim.next_number()}"
+            container = self.services.containers[sid] = str(ContainerName(str(self.sim.next_number())))
             for name in self.find_nodes(sid):
                 if list_parts(sid)[-1] in self.services.running_parts(name, sid):
                     self.nodes[name].side_effects.present[container] = sid

@@ -11,6 +11,7 @@ import shlex
 from enum import Enum, auto
 
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.hold_names import MountName
 from hacore.core.findings.codes import Finding, Findings, WarningCode
 from hacore.core.findings.phrases import advise_command, join_remedies
 from hacore.core.operations.driver import Config, ServiceError
@@ -79,8 +80,7 @@ def _find_intention(sid: str, config: Config, point: str) -> _Intention | None:
         return None
     for part in parts:
         holds = describe_service(part.sid, part.config).holds
-        points = [os.path.realpath(name.removeprefix("mount:")) for name in holds if name.startswith("mount:")]
-        if point not in points:
+        if point not in map(os.path.realpath, MountName.list_targets(holds)):
             continue
         if part.sid.startswith("disk:"):
             return _Intention.MONITORED
