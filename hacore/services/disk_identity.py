@@ -1,4 +1,4 @@
-"""Reads the identities of disks, and declares how drivers have them checked.
+"""The disks whose identities are stored, and how drivers have them checked.
 
 :mod:`hacore.core.documents.disk_records` has the stored ones. Only an LRM compares the two.
 """
@@ -13,15 +13,14 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from hacore.core.documents.hold_names import VolumeGroupName
+from hacore.core.documents.hold_names import MountName
 from hacore.core.evidence.observations import Observations, Report
-from hacore.core.operations.driver import Config, MissingDeviceError, NotProvisionedError, ServiceDriver, ServiceError
-from hacore.linux import procfs
-from hacore.services import block_devices
-from hacore.services.block_devices import ANSWER_TIMEOUT_S
-from hacore.services.execution.helper_process import run
-from hacore.services.holds import zfs_pool
-from hacore.services.stable_names import BLKID_FOUND_NOTHING, find_link, list_devices, name_disk, read_number
+from hacore.core.operations.driver import Config, NotProvisionedError, ServiceDriver, ServiceError
+from hacore.services.holds import make_hold
+from hacore.services.holds.hold import Hold
+from hacore.services.holds.mount import MountHold, list_disks_on
+from hacore.services.holds.zfs_pool import ZfsPool
+from hacore.services.stable_names import find_link, name_disk
 
 BLANK = ""
 """The identity of a device that can be read, but has no UUID."""
@@ -32,12 +31,11 @@ class ForeignDiskError(NotProvisionedError):
 
 
 class Disk(Struct, frozen=True):
-    """A device that a part uses by this name, and that has no identity, because its content belongs to others.
-
-    The subclasses have one. Their methods may raise OSError and :class:`ServiceError`. ``home`` is for lock files.
-    """
+    """A device that a part uses by this name. Its methods may raise OSError and :class:`ServiceError`."""
 
     name: str
+    hold: Hold | None
+    """None if it has no stored identity, because its content belongs to others."""
     directory: str = ""
 
     @property
@@ -53,91 +51,40 @@ class Disk(Struct, frozen=True):
         """Whether any disk is mounted on its directory."""
         return False
 
-    def list_identities(self, _sid: str, _home: Path, /) -> set[str]:
+    def list_identities(self, sid: str, home: Path) -> set[str]:
         """Return the identities of all that has this name here; none if the node sees nothing, or cannot read it."""
-        return set()
+        return _list_uuids(self.hold, sid, home)
 
-    def read_used_identity(self, sid: str, home: Path, /) -> str:
+    def read_used_identity(self, sid: str, home: Path) -> str:
         """Return the identity of what the running part uses; "" if that is unknown."""
-        identities = self.list_identities(sid, home)
+        identities = _list_uuids(self._find_used_hold(), sid, home)
         return identities.pop() if len(identities) == 1 else ""
+
+    def _find_used_hold(self) -> Hold | None:
+        return self.hold
 
 
 class FileSystemDisk(Disk, frozen=True):
-    """A file system, whose identity is its UUID."""
+    """A file system, whose stored identity is its UUID."""
 
-    is_link: bool = False
-    """Whether the part mounts what the path leads to, and does not search for a UUID or a label in it."""
-
-    def list_devices(self, sid: str) -> list[str]:
-        """Return the devices that the part might mount."""
-        if self.is_link:
-            link = find_link(self.name)
-            return [link] if read_number(link) else []
-        return list_devices(sid, self.name)
+    hold: MountHold
 
     def is_mounted(self) -> bool:
-        return bool(self._list_mounts())
+        return bool(list_disks_on(os.path.realpath(self.directory)))
 
-    def list_identities(self, sid: str, home: Path, /) -> set[str]:
-        identities = set()
-        for device in self.list_devices(sid):
-            # If a process keeps the device open, this node still caches blocks from before the writes of another node.
-            if not any(mount.device == read_number(device) for mount in procfs.read_own_mounts()):
-                run(sid, (*_lock(home, device), "/sbin/blockdev", "--flushbufs", device), ANSWER_TIMEOUT_S)
-            uuid = _read_uuid(sid, home, device)
-            if uuid or not block_devices.find_fault(sid, home, device, ANSWER_TIMEOUT_S):
-                identities.add(uuid)
-        return identities
-
-    def read_used_identity(self, sid: str, home: Path, /) -> str:
-        """Read the device of the mount, whatever the name means by now."""
-        for mount in self._list_mounts()[-1:]:
-            # The source may be a link, which leads elsewhere by now. btrfs has a device number of its own.
-            devices = [mount.source, *map(str, Path("/dev").glob("*"))]
-            for device in devices:
-                if mount.filesystem == "btrfs" or read_number(device) == mount.device:
-                    return _read_uuid(sid, home, device)
-        return ""
-
-    def _list_mounts(self) -> list[procfs.Mount]:
-        point = os.path.realpath(self.directory)
-        mounts = (mount for mount in procfs.read_own_mounts() if mount.point == point)
-        return [mount for mount in mounts if mount.source.startswith("/dev/") and not mount.is_of_user]
+    def _find_used_hold(self) -> Hold:
+        """Return the mount on the directory, whatever the name means by now."""
+        return make_hold(str(MountName(os.path.realpath(self.directory))))
 
 
-class PoolDisk(Disk, frozen=True):
-    """The pool ``zfs:POOL`` or ``zfs:POOL:GUID``, whose identity is its GUID."""
-
-    def list_identities(self, sid: str, _home: Path, /) -> set[str]:
-        pool, _, guid = self.name.removeprefix("zfs:").partition(":")
-        guid = guid or procfs.read_text(zfs_pool.STATISTICS / pool / "guid").strip()
-        with suppress(MissingDeviceError):
-            return {guid or zfs_pool.ZfsPool(pool).find_guid(sid)}
-        return set()
+def make_pool_disk(name: str) -> Disk:
+    """Return the pool ``zfs:POOL`` or ``zfs:POOL:GUID``."""
+    pool, _, guid = name.removeprefix("zfs:").partition(":")
+    return Disk(name, ZfsPool(pool, guid))
 
 
-class VolumeGroupDisk(Disk, frozen=True):
-    """The volume group ``vg:NAME``. Unlike that of a volume's file system, its UUID can be read before it is active."""
-
-    def list_identities(self, sid: str, _home: Path, /) -> set[str]:
-        options = ("--readonly", "--foreign", "--nohints", "--noheadings", "--options", "vg_uuid")
-        [group] = VolumeGroupName.list_targets([self.name])
-        selection = f'vg_name="{group}"'
-        result = run(sid, ("lvm", "vgs", *options, "--select", selection), ANSWER_TIMEOUT_S)
-        return set(result.require_success("vgs", sid).split())
-
-
-def _lock(home: Path, device: str) -> tuple[str, ...]:
-    """Return the beginning of a command, so that a disk which hangs collects no processes that cannot be killed."""
-    return "flock", str(home / f"identity-{read_number(device)}.lock")
-
-
-def _read_uuid(sid: str, home: Path, device: str) -> str:
-    """Ask the device itself, because the caches of blkid and udev miss what another node has written."""
-    command = (*_lock(home, device), "/sbin/blkid", "--probe", "--output", "value", "--match-tag", "UUID", "--", device)
-    result = run(sid, command, ANSWER_TIMEOUT_S)
-    return BLANK if result.code == BLKID_FOUND_NOTHING else result.require_success("blkid", sid).strip()
+def _list_uuids(hold: Hold | None, sid: str, home: Path) -> set[str]:
+    return {identity.uuid for identity in hold.identify(sid, home)} if hold else set()
 
 
 class DiskGuard:
@@ -187,7 +134,7 @@ class DiskUser(ServiceDriver):
         """
         with suppress(ServiceError, OSError):  # without evidence, the name counts
             disks = self.list_disks(sid, config)
-            if not disks or type(disks[0]) is Disk or self.guard.is_claimed(sid):
+            if not disks or disks[0].hold is None or self.guard.is_claimed(sid):
                 return False
             if any(disk.is_mounted() for disk in disks):
                 return False

@@ -7,9 +7,8 @@ An engine that does not answer is no error, because the start may first start th
 from __future__ import annotations
 
 import re
-import shlex
 import shutil
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from enum import Enum, auto
@@ -18,7 +17,6 @@ from pathlib import Path
 from msgspec import Struct
 
 from hacore.core.documents.hold_names import ContainerName, GuestName
-from hacore.core.documents.node_reports import Autostart
 from hacore.core.operations.driver import ServiceError, Starters
 from hacore.linux import process_search, procfs
 from hacore.linux.clock import time_of_day_s
@@ -111,13 +109,6 @@ class ListedContainer(Struct, frozen=True):
             return self.policy in {"always", "unless-stopped"} and is_podman_restart_enabled()
         return self.policy == "always" or (self.has_policy and self.is_running)
 
-    def describe_policy(self) -> Autostart:
-        """Return its restart policy as a starter."""
-        fix = f"remove that setting, and run `{self.engine} update --restart=no {shlex.quote(self.name)}`"
-        if self.is_of_quadlet:
-            fix = f"run `systemctl disable {PODMAN_RESTART_UNIT}`, or give the pod restartPolicy: Never and restart it"
-        return Autostart(tuple(self.names), f"the container {self.name} has the restart policy {self.policy}", fix)
-
 
 def list_containers() -> list[ListedContainer]:
     """Return the containers of the engines that answer."""
@@ -201,41 +192,10 @@ def list_guests() -> dict[int, str]:
     return {pid: str(GuestName(name)) for pid, name in running.items()}
 
 
-def check_starters(names: Collection[str] | None = None) -> Starters:
-    """Search these containers and guests; without ``names``, all of them. Each starter has one piece of advice."""
-    found = []
-    stops: list[tuple[str, ...]] = []
-    has_container = names is None or any(name.startswith("container:") for name in names)
-    containers = list_containers() if has_container else []
-    for container in containers:
-        # The policy of a .kube file is a default, and restarts containers only while their unit runs.
-        is_starter = container.starts_at_boot() if container.is_of_quadlet else container.has_policy
-        if is_starter and (names is None or not {*container.names}.isdisjoint(names)):
-            found.append(container.describe_policy())
-            stops += [container.stop_command] if container.is_running else []
-    for guest, autostart in _find_guest_autostarts().items():
-        if names is None or f"guest:{guest}" in names:
-            found.append(autostart)
-            stops += [("virsh", "destroy", guest)] if f"guest:{guest}" in list_guests().values() else []
-    causes = tuple(autostart.cause for autostart in found)
-    return Starters(causes, tuple(stops), advice=tuple(autostart.advice for autostart in found))
-
-
-def list_autostarts() -> list[Autostart]:
-    """Return the containers and guests that their engines start when this machine boots."""
-    containers = sorted(list_containers(), key=lambda container: container.name)
-    policies = [container.describe_policy() for container in containers if container.starts_at_boot()]
-    return [*policies, *_find_guest_autostarts().values()]
-
-
-def _find_guest_autostarts() -> dict[str, Autostart]:
-    """Return the guests that libvirt starts at boot, by their names."""
-    found = {}
-    for link in sorted(LIBVIRT_DIR.glob("*/autostart/*.xml")):
-        if name := read_guest_name(link):  # a pool has no such name
-            fix = f"run `virsh autostart --disable {shlex.quote(name)}`"
-            found[name] = Autostart((f"guest:{name}",), f"libvirt starts the guest {name} at boot", fix)
-    return found
+def list_boot_guests() -> list[str]:
+    """Return the names of the guests that libvirt starts at boot."""
+    names = (read_guest_name(link) for link in sorted(LIBVIRT_DIR.glob("*/autostart/*.xml")))
+    return [name for name in dict.fromkeys(names) if name]  # a pool has no such name
 
 
 def is_podman_restart_enabled() -> bool:

@@ -78,27 +78,23 @@ class LocalSideEffects(SideEffectHost):
 
     def list_shareable(self, names: Collection[str]) -> list[str]:
         with as_service_error(_SUBJECT):
-            return [name for name in names if holds.get_kind(name).is_shareable(name)]
+            return [hold.name for hold in holds.make_holds(names) if hold.is_shareable()]
 
     def observe_activity(self, name: str, seen: Collection[str] | None, since_s: float) -> Activity | Unknown:
         with as_service_error(name):
-            return holds.get_kind(name).observe_activity(name, seen, since_s)
+            return holds.make_hold(name).observe_activity(seen, since_s)
 
     def is_evident(self, name: str) -> bool:
         with as_service_error(name):
-            return holds.get_kind(name).is_evident(name)
+            return holds.make_hold(name).is_evident()
 
     def stop_copy(self, name: str) -> None:
         with as_service_error(name):
-            holds.get_kind(name).stop_copy(name)
+            holds.make_hold(name).stop_copy()
 
     def check_starters(self, names: Collection[str]) -> Starters:
         with as_service_error(_SUBJECT):
             return holds.check_starters(names)
-
-    def check_boot_starters(self, names: Collection[str], /) -> Starters:
-        with as_service_error(_SUBJECT):
-            return holds.check_boot_starters(names)
 
     def _list_mounts_of_managed_pools(self) -> set[str]:
         """Return the mounts that belong to the pool of a service. No start can name them before the import."""

@@ -23,13 +23,13 @@ from hacore.core.documents.hold_names import ContainerName
 from hacore.core.operations.driver import Starters
 from hacore.services.engines import ENABLED_LINKS
 from hacore.services.holds import volume_group, zfs_pool
-from hacore.services.holds.agent_address import AgentAddress
-from hacore.services.holds.kind import Hold
+from hacore.services.holds.address import AgentAddress
+from hacore.services.holds.hold import Hold
 from hacore.services.holds.luks_mapping import LuksMapping
 from hacore.services.holds.lun import Lun
 from hacore.services.holds.mount import MountHold
 from hacore.services.holds.raid_array import check_arrays_in_file
-from hacore.services.stable_names import name_disk, name_path
+from hacore.services.stable_names import name_disk, name_path, spell_for_agent
 
 Parameters: TypeAlias = Mapping[str, str]
 
@@ -74,7 +74,8 @@ def _describe_array_agent(key: str, file_key: str) -> KnownAgent:
 
 
 def _make_mount(parameters: Parameters) -> Hold:
-    return MountHold(parameters.get("device", ""), parameters.get("directory", ""))
+    device = parameters.get("device", "")
+    return MountHold(device, parameters.get("directory", ""), is_link=spell_for_agent(device).startswith("/"))
 
 
 def _make_volume_group(parameters: Parameters) -> Hold:
@@ -173,7 +174,7 @@ def check_boot_starters(sid: str, agent: str, parameters: Parameters) -> Starter
         return Starters.join(map(_check_enabled, row.units))
     if row.array_starters:
         return row.array_starters(parameters)
-    return row.hold(parameters).check_boot_starters(sid) if row.hold else Starters(())
+    return row.hold(parameters).check_starters(sid) if row.hold else Starters(())
 
 
 def _check_enabled(unit: str) -> Starters:

@@ -64,11 +64,11 @@ from hacore.linux.process_search import command_line
 from hacore.services import daemon_clients, engines, holds, known_agents
 from hacore.services.agent_log import log_action
 from hacore.services.disk.file_system import FileSystem
-from hacore.services.disk_identity import FOREIGN_DISK, Disk, DiskUser, FileSystemDisk, PoolDisk
+from hacore.services.disk_identity import FOREIGN_DISK, Disk, DiskUser, FileSystemDisk, make_pool_disk
 from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult, describe_timeout, run
-from hacore.services.holds.agent_address import AgentAddress, has_link
-from hacore.services.holds.kind import Hold
+from hacore.services.holds.address import AgentAddress, has_link
+from hacore.services.holds.hold import Hold
 from hacore.services.holds.mount import NETWORK_FILESYSTEMS, MountHold
 from hacore.services.holds.zfs_datasets import unlock_datasets
 from hacore.services.holds.zfs_pool import ZfsPool
@@ -182,13 +182,13 @@ class OcfDriver(Claiming, DiskUser, Inspectable, Killable, Packaged):
         hold = row.hold(parameters) if row.hold else None
         disks: list[Disk] = []
         if isinstance(hold, ZfsPool):
-            disks.append(PoolDisk(f"zfs:{hold.pool}"))
+            disks.append(make_pool_disk(f"zfs:{hold.pool}"))
         elif isinstance(hold, MountHold) and hold.is_disk and _is_for_one_node(parameters):
-            device = parameters["device"]
             directory = name_path(parameters.get("directory", ""))
-            disks.append(FileSystemDisk(device, directory, is_link=spell_for_agent(device).startswith("/")))
+            disks.append(FileSystemDisk(parameters["device"], hold, directory))
         identified = {disk.name for disk in disks}
-        return disks + [Disk(found.name) for found in list_unstable_names(sid, config) if found.name not in identified]
+        unstable = list_unstable_names(sid, config)
+        return disks + [Disk(found.name, None) for found in unstable if found.name not in identified]
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
@@ -210,7 +210,7 @@ class OcfDriver(Claiming, DiskUser, Inspectable, Killable, Packaged):
             raise NotProvisionedError(f"{resource.program} does not exist", sid, advice="install the agent")
         hold = resource.row.hold(resource.list_plain_parameters()) if resource.row.hold else None
         if isinstance(hold, AgentAddress):
-            hold.require_interface(sid, config.get("require_link", ""))
+            hold.check_prerequisites(sid, self.home, config.get("require_link", ""))
             return
 
         def check_presence() -> None:
@@ -457,7 +457,7 @@ class _Resource:
         if not (hold := self.make_hold()):
             return []
         is_exact = self.row.monitor == "pings" and bool(hold.name)
-        return [HeldResource(hold.find_holder(self.sid), is_exact)]
+        return [HeldResource(hold.observe(self.sid), is_exact)]
 
     def observe_fault(self) -> list[Report]:
         """Return a failure that the agent misses. ZFS reports a pool as running whose datasets are unmounted."""

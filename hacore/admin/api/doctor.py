@@ -37,7 +37,7 @@ from hacore.node.reports.prerequisites import check_all
 from hacore.node.runtime.joining import identify_machine
 from hacore.node.stores import Store, StoreError
 from hacore.node.trace.format import HARDWARE_EVENTS_FILE
-from hacore.services.engines import check_starters
+from hacore.services.holds import list_autostarts
 from hacore.services.local_host import open_service
 
 WRITE_PROBES = 5
@@ -203,10 +203,9 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             yield WarningCode.SERVICE_OTHER_STARTER(sid, refusal.describe(), remedy)
     for conflict in change_checks.find_disk_conflicts(resources, resources):
         yield WarningCode.SERVICE_DISK_CONFLICT("", conflict, change_checks.DISK_ADVICE)
-    starters = check_starters()
-    for starter, advice in zip(starters.found, starters.advice, strict=True):
-        fix = f"if it belongs to a service of hacore, which could run twice, {advice}"
-        yield WarningCode.AUTOSTART_FOUND("", starter, fix)
+    for autostart in list_autostarts(is_boot_only=False):
+        fix = f"if it belongs to a service of hacore, which could run twice, {autostart.advice}"
+        yield WarningCode.AUTOSTART_FOUND("", autostart.cause, fix)
 
 
 def _check_fencing(directory: Path, settings: Settings) -> Iterator[Finding]:

@@ -9,7 +9,15 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.hold_names import NOTHING, MountName, select_holds
+from hacore.core.documents.hold_names import (
+    NOTHING,
+    PROVIDER_KINDS,
+    STORAGE_KINDS,
+    ContainerName,
+    GuestName,
+    MountName,
+    select_holds,
+)
 from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.evidence.side_effects import (
@@ -73,11 +81,7 @@ class SideEffectHost(ABC):
 
     @abstractmethod
     def check_starters(self, names: Collection[str]) -> Starters:
-        """Search these containers for restart policies, and these guests for autostart."""
-
-    def check_boot_starters(self, _names: Collection[str], /) -> Starters:
-        """Search for what would activate these mounts, volume groups and the like at a boot."""
-        return Starters(())
+        """Search for anything but hacore that would activate these holds, such as a restart policy or fstab."""
 
 
 class Footprints(Struct, frozen=True):
@@ -98,6 +102,18 @@ class Footprints(Struct, frozen=True):
         held = self.host.find_held(self.declared)
         shareable = self.host.list_shareable(held) if held else ()
         return [found for name, found in held.items() if name not in shareable]
+
+    def check_starters(self) -> Starters:
+        """Search the declared containers and guests, whose starters are a reason to refuse a start."""
+        layers = select_holds(self.holds, *PROVIDER_KINDS)  # so that the mounts of a declared pool need no declaration
+        return replace(self._check_engines(self.holds), managed=tuple(layers))
+
+    def check_boot_starters(self) -> Starters:
+        """Search the declared storage. Its starters refuse no start: see :meth:`Inspectable.check_boot_starters`."""
+        return self.host.check_starters(select_holds(self.holds, *STORAGE_KINDS))
+
+    def _check_engines(self, names: Iterable[str]) -> Starters:
+        return self.host.check_starters(select_holds(names, ContainerName, GuestName))
 
     def is_disk(self, part: Part) -> bool:
         """Whether the part is a disk, or is known to manage a mount."""
@@ -157,7 +173,7 @@ class Footprints(Struct, frozen=True):
         """Return what else would start those side effects that are unexplained; None if nothing is found."""
         if names := list_unexplained(appeared, self.holds, self.unrelated):
             with suppress(ServiceError):  # it only completes a warning
-                starters = self.host.check_starters(names)
+                starters = self._check_engines(names)
                 if starters.found:
                     advice = "; ".join(starters.advice)
                     return Reason(Cause.OTHER, "", "; ".join(starters.found), advice=advice).shorten()

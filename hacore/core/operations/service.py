@@ -291,7 +291,7 @@ class Service:
         with as_service_error(part.sid):
             starters = driver.check_starters(part.sid, part.config)
         if driver.runs_commands and self.footprints.holds:
-            return Starters.join([starters, self.host.side_effects.check_starters(self.footprints.declared)])
+            return Starters.join([starters, self.footprints.check_starters()])
         return starters
 
     # ---------------------------------------------------------------------------------------------------- stopping
@@ -472,7 +472,7 @@ class Service:
         """Search for what would activate the storage of the parts, or what the service has declared, at a boot."""
         with as_service_error(self.sid):
             searches = [driver.check_boot_starters(part.sid, part.config) for driver, part in self.select(Inspectable)]
-        return Starters.join([*searches, self.host.side_effects.check_boot_starters(self.footprints.declared)])
+        return Starters.join([*searches, self.footprints.check_boot_starters()])
 
     def list_coupled_uses(self) -> set[str]:
         """Return what starts or stops with the parts on this node."""

@@ -117,7 +117,7 @@ class IdentityKeeper(DiskGuard):
         if expected := self._find_expected(use.sid, disk):
             if isinstance(disk, FileSystemDisk):
                 wait_until(
-                    lambda: not UDEV_QUEUE.exists() or bool(disk.list_devices(sid)), DEVICE_WAIT_S, POLL_INTERVAL_S
+                    lambda: not UDEV_QUEUE.exists() or bool(disk.hold.list_devices(sid)), DEVICE_WAIT_S, POLL_INTERVAL_S
                 )
             found = disk.list_identities(sid, self._host.home)
             if not found:
@@ -130,7 +130,7 @@ class IdentityKeeper(DiskGuard):
     def _find_expected(self, sid: str, disk: Disk) -> str:
         """Return the identity that must be checked; "" if there is none, or if the part searches for it."""
         identity = self._get_identity(sid, disk)
-        is_searched = isinstance(disk, FileSystemDisk) and not disk.is_link
+        is_searched = isinstance(disk, FileSystemDisk) and not disk.hold.is_link
         return "" if is_searched and disk.key == name_disk(f"UUID={identity}") else identity
 
     def _refuse_second_user(self, use: _Use, disk: FileSystemDisk) -> None:
@@ -141,7 +141,7 @@ class IdentityKeeper(DiskGuard):
         identities = {self._get_identity(use.sid, disk)}
         devices = []
         with suppress(ServiceError):  # a probe that fails shows no overlap
-            devices = disk.list_devices(use.part.sid)
+            devices = disk.hold.list_devices(use.part.sid)
             if not any(identities):
                 identities = disk.list_identities(use.part.sid, self._host.home)
         for other in rivals:

@@ -39,9 +39,10 @@ from hacore.services.disk.file_system import FileSystem
 from hacore.services.disk.layer import Layer
 from hacore.services.disk.logical_volume import LogicalVolume
 from hacore.services.disk.pool import PoolImport
-from hacore.services.disk_identity import FOREIGN_DISK, Disk, DiskUser, FileSystemDisk, PoolDisk, VolumeGroupDisk
+from hacore.services.disk_identity import FOREIGN_DISK, Disk, DiskUser, FileSystemDisk, make_pool_disk
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.holds import volume_group, zfs_pool
+from hacore.services.holds.mount import MountHold
 from hacore.services.service_processes import service_file
 from hacore.services.settings import Seconds, TypeSettings
 from hacore.services.stable_names import name_disk, name_path
@@ -105,12 +106,13 @@ class DiskDriver(DiskUser, Inspectable, Killable):
         """Return one disk for each layer."""
         device, directory = _parse(sid, config)
         if _POOL.fullmatch(device):
-            return [PoolDisk(device)]
+            return [make_pool_disk(device)]
         disks: list[Disk] = []
         if volume := volume_group.parse_volume_path(device):
-            disks.append(VolumeGroupDisk(str(VolumeGroupName(volume[0]))))
+            group = volume_group.VolumeGroup(*volume)
+            disks.append(Disk(group.name, group))
         if directory:
-            disks.append(FileSystemDisk(device, directory))
+            disks.append(FileSystemDisk(device, MountHold(device, directory), directory))
         return disks
 
     def check_containment(self, sid: str, config: Config) -> Containment:
@@ -132,7 +134,7 @@ class DiskDriver(DiskUser, Inspectable, Killable):
 
     def check_boot_starters(self, sid: str, config: Config) -> Starters:
         """Search fstab, mount units, udev's rules for volumes and arrays, and the cache file of ZFS."""
-        return self._list_layers(sid, config)[-1].hold.check_boot_starters(sid)  # a mount includes what is below it
+        return self._list_layers(sid, config)[-1].hold.check_starters(sid)  # a mount includes what is below it
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return whether the disk answers a read. If no layer is active, return what the kernel still has of them."""

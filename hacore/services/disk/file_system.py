@@ -22,7 +22,7 @@ from hacore.linux.file_access import read_attribute
 from hacore.linux.procfs import Mount, Process
 from hacore.services import block_devices
 from hacore.services.disk.layer import Layer, find_users
-from hacore.services.holds.mount import MountHold
+from hacore.services.holds.mount import MountHold, list_disks_on
 from hacore.services.holds.volume_group import parse_volume_path
 from hacore.services.service_processes import read_record, service_file, write_service_file
 from hacore.services.stable_names import (
@@ -56,7 +56,7 @@ class FileSystem(Layer):
         return bool(self._list_mounts())
 
     def find_fault(self, timeout_s: float) -> str:
-        mounts = self._list_mounts_on_point()
+        mounts = list_disks_on(self._point)
         if not mounts or not self._is_own(mounts[-1]):
             return f"{self._name} is not mounted on {self._point}"
         if fault := block_devices.find_fault(self.sid, self.home, self._source, timeout_s, self._point):
@@ -65,7 +65,7 @@ class FileSystem(Layer):
 
     def is_lost(self) -> bool:
         """Whether the disk is still mounted on the directory, although it has gone or failed."""
-        return any(self._is_own(mount) and self._has_failed(mount) for mount in self._list_mounts_on_point())
+        return any(self._is_own(mount) and self._has_failed(mount) for mount in list_disks_on(self._point))
 
     def check_directory(self) -> None:
         """Raise :class:`NotProvisionedError` if another mount would prevent a start."""
@@ -89,7 +89,7 @@ class FileSystem(Layer):
             raise ServiceError(f"{device} is no longer the disk {self._name}", self.sid, advice="see `lsblk -f`")
         _make_directory(Path(self._point))
         self.run(("mount", "--source", device, "--target", self._point), timeout_s)
-        self._write_record(self._list_mounts_on_point()[-1].source)
+        self._write_record(list_disks_on(self._point)[-1].source)
 
     def stop(self, timeout_s: float) -> None:
         self._list_mounts()  # raises for a disk of the system, whose users must never be ended
@@ -106,7 +106,7 @@ class FileSystem(Layer):
 
     def find_holder(self) -> str:
         if not self._source:  # the directory is all that is known of the disk
-            mounts = list(filter(self._may_be_own, self._list_mounts_on_point()))
+            mounts = list(filter(self._may_be_own, list_disks_on(self._point)))
             return f"{mounts[0].source} is mounted on {self._point}, and may be {self._name}" if mounts else ""
         user = block_devices.find_user(self.sid, self._source)
         if user is not None:
@@ -120,7 +120,7 @@ class FileSystem(Layer):
     def _source(self) -> str:
         """The device that is mounted on the directory, or else the one with the disk's name; "" if there is none."""
         recorded = self._read_record()
-        mounts = self._list_mounts_on_point()
+        mounts = list_disks_on(self._point)
         if any(mount.source == recorded for mount in mounts):
             return recorded
         devices = list_devices(self.sid, self._name)
@@ -161,11 +161,6 @@ class FileSystem(Layer):
 
     def _list_mounts(self) -> list[Mount]:
         return self.list_mounts(self._is_own)
-
-    def _list_mounts_on_point(self) -> list[Mount]:
-        """Return the mounts of disks on the directory. The last one hides the others."""
-        mounts = (mount for mount in procfs.read_own_mounts() if mount.point == self._point)
-        return [mount for mount in mounts if mount.source.startswith("/dev/") and not mount.is_of_user]
 
     def _find_users(self) -> list[Process]:
         return find_users(self._is_own, self._number)

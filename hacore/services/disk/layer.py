@@ -20,7 +20,7 @@ from hacore.linux.procfs import Mount, Process
 from hacore.services.block_devices import list_all_mounts
 from hacore.services.execution import pause, record_kill
 from hacore.services.execution.helper_process import run
-from hacore.services.holds.kind import Hold
+from hacore.services.holds.hold import Hold
 from hacore.services.service_processes import service_file
 
 MIN_COMMAND_S = 20.0
@@ -61,7 +61,7 @@ class Layer(ABC):
 
     def find_holder(self) -> str:
         """Return what the kernel still has of the layer; "" if it has nothing."""
-        return self.hold.find_holder(self.sid)
+        return self.hold.observe(self.sid)
 
     def run(self, command: Sequence[str], timeout_s: float) -> str:
         """Return the output of a command. Raises :class:`ServiceError` if it fails."""

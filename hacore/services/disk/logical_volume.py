@@ -65,7 +65,7 @@ class LogicalVolume(Layer):
         """Remove the volume's devices from the top down."""
         while tops := [volume.device for volume in self.hold.list_active() if not volume.device.has_holders]:
             path = tops[0].path
-            if user := Lun(path).find_holder(self.sid) or block_devices.find_user(self.sid, path):
+            if user := Lun(path).observe(self.sid) or block_devices.find_user(self.sid, path):
                 raise ServiceError(f"cannot deactivate {self._name}: {user}", self.sid)
             self.run(("dmsetup", "remove", tops[0].name), timeout_s)
 

@@ -2,61 +2,99 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
+from hacore.core.documents.hold_names import (
+    AddressName,
+    ContainerName,
+    GuestName,
+    HoldName,
+    LuksName,
+    MountName,
+    PoolName,
+    ThinPoolName,
+    UnitName,
+    VolumeGroupName,
+    parse_hold,
+)
+from hacore.core.documents.node_reports import Autostart
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.operations.driver import Starters
-from hacore.services.holds.address import AddressKind
-from hacore.services.holds.containers import ContainerKind
-from hacore.services.holds.kind import HoldKind, StorageKind
+from hacore.services import engines
+from hacore.services.holds.address import AddressHold
+from hacore.services.holds.containers import ContainerHold
+from hacore.services.holds.hold import Hold, SideEffect, Survey, UnknownHoldError
 from hacore.services.holds.luks_mapping import LuksMapping
-from hacore.services.holds.mount import MountKind
-from hacore.services.holds.other_units import UnitKind
-from hacore.services.holds.running_guests import GuestKind
+from hacore.services.holds.mount import MountPoint
+from hacore.services.holds.other_units import OtherUnit
+from hacore.services.holds.running_guests import GuestHold
 from hacore.services.holds.volume_group import ThinPools, VolumeGroup
 from hacore.services.holds.zfs_pool import ZfsPool
 
-KINDS: Mapping[str, HoldKind] = {
-    "address": AddressKind(),
-    "container": ContainerKind(),
-    "guest": GuestKind(),
-    "luks": StorageKind(LuksMapping),
-    "mount": MountKind(),
-    "pool": StorageKind(ZfsPool),
-    "thinpool": StorageKind(ThinPools),  # only as a joint hold of an agent
-    "unit": UnitKind(),
-    "vg": StorageKind(VolumeGroup),
+_SIDE_EFFECTS: Mapping[type[HoldName], type[SideEffect]] = {
+    AddressName: AddressHold,
+    ContainerName: ContainerHold,
+    GuestName: GuestHold,
+    MountName: MountPoint,
+    UnitName: OtherUnit,
+}
+_LAYERS: Mapping[type[HoldName], Callable[[str], Hold]] = {
+    LuksName: LuksMapping,
+    PoolName: ZfsPool,
+    ThinPoolName: ThinPools,  # only as a joint hold of an agent
+    VolumeGroupName: VolumeGroup,
 }
 
 
-def find_held(names: Collection[str]) -> dict[str, Leftover | Unknown]:
+def make_holds(names: Iterable[str]) -> Iterator[Hold]:
+    """Yield the holds for one look at this node. A name that cannot be declared, as of a user's workload, has none."""
+    survey = Survey()
+    for name in filter(None, map(parse_hold, names)):
+        if make_side_effect := _SIDE_EFFECTS.get(type(name)):
+            yield make_side_effect(name, survey)
+        elif make_layer := _LAYERS.get(type(name)):
+            yield make_layer(name.target)
+
+
+def make_hold(name: str) -> Hold:
+    """Return a hold that can be declared."""
+    [hold] = make_holds([name])
+    return hold
+
+
+def find_held(names: Iterable[str]) -> dict[str, Leftover | Unknown]:
     """Return those of the holds that are active here, or may be. Raises OSError and :class:`ServiceError`."""
     held: dict[str, Leftover | Unknown] = {}
-    for kind, of_kind in _group_by_kind(names).items():
-        held.update(kind.find_active(of_kind))
+    for hold in make_holds(names):
+        try:
+            if holder := hold.observe(hold.name):
+                held[hold.name] = Leftover(hold.describe_leftover(holder))
+        except UnknownHoldError as problem:
+            held[hold.name] = Unknown(problem.reason.text, problem.reason.advice)
     return held
 
 
-def check_starters(names: Collection[str]) -> Starters:
+def check_starters(names: Iterable[str]) -> Starters:
     """Search for what else would activate the holds here. Raises OSError and :class:`ServiceError`."""
-    return Starters.join(kind.check_starters(of_kind) for kind, of_kind in _group_by_kind(names).items())
+    return Starters.join(hold.check_starters(hold.name) for hold in make_holds(names))
 
 
-def check_boot_starters(names: Collection[str]) -> Starters:
-    """Search for what would activate the holds at a boot. Raises OSError and :class:`ServiceError`."""
-    return Starters.join(kind.check_boot_starters(of_kind) for kind, of_kind in _group_by_kind(names).items())
+def list_autostarts(*, is_boot_only: bool) -> list[Autostart]:
+    """Return the starters of all containers and guests, whether or not a service has declared them.
 
-
-def get_kind(name: str) -> HoldKind:
-    """Return the kind of a declared hold."""
-    return KINDS[name.partition(":")[0]]
-
-
-def _group_by_kind(names: Collection[str]) -> dict[HoldKind, list[str]]:
-    """Return the names by their kind. A side effect that cannot be declared, such as a user's workload, has none."""
-    groups = defaultdict[HoldKind, list[str]](list)
-    for name in names:
-        if kind := KINDS.get(name.partition(":")[0]):
-            groups[kind].append(name)
-    return groups
+    With ``is_boot_only``, a restart policy counts only if it would start its container after a loss of power.
+    """
+    survey = Survey()
+    candidates: list[tuple[Hold, list[str]]] = []
+    for container in sorted(survey.read(engines.list_containers), key=lambda container: container.name):
+        if container.starts_at_boot() or not is_boot_only:
+            candidates.append((ContainerHold(ContainerName(container.id), survey), container.names))
+    for name in survey.read(engines.list_boot_guests):
+        guest = GuestHold(GuestName(name), survey)
+        candidates.append((guest, [guest.name]))
+    autostarts = []
+    for hold, names in candidates:
+        starters = hold.check_starters(hold.name)
+        if starters.found:
+            autostarts.append(Autostart(tuple(names), "; ".join(starters.found), "; ".join(starters.advice)))
+    return autostarts

@@ -7,18 +7,19 @@ engine. Docker keeps the last 256, and none from before its own restart; without
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Iterable, Mapping
 
 from msgspec.structs import replace
 
 from hacore.core.evidence.hold_rules import Activity
-from hacore.core.evidence.observations import Leftover, Unknown
+from hacore.core.evidence.observations import Unknown
 from hacore.core.operations.driver import Starters
 from hacore.linux.clock import boot_time_s, time_of_day_s
 from hacore.services import engines
 from hacore.services.container_ownership import Definition, stop_own
-from hacore.services.engines import ContainerEnd, ListedContainer
-from hacore.services.holds.kind import HoldKind, select_present
+from hacore.services.engines import PODMAN_RESTART_UNIT, ContainerEnd, ListedContainer
+from hacore.services.holds.hold import SideEffect, UnknownHoldError
 from hacore.services.workloads import (
     CONTAINER,
     LXC_OR_PROXMOX_GUEST,
@@ -30,98 +31,124 @@ from hacore.services.workloads import (
 _UNNAMED = Unknown("containers run, but their engine does not answer", "start it")
 
 
-class ContainerKind(HoldKind):
-    """Names are ``container:NAME``, with the name of a container or a project, or the id of a container.
+class _ContainerMemory:
+    """What this process knows of the containers, so that it need not ask their engines for each probe."""
+
+    def __init__(self) -> None:
+        self.known: Mapping[str, ListedContainer] = {}
+        """By id: the last answers of the engines. Threads replace this as a whole."""
+        self.watched: dict[str, Mapping[str, ListedContainer]] = {}
+        """By hold and id: what the last probe of its service has seen. That may be renamed or removed since."""
+
+    def ask_engines(self, running: Collection[str]) -> Collection[str]:
+        """Update the known containers, and return the engines that have answered."""
+        answers = engines.ask_engines()
+        known = {id_: old for id_, old in self.known.items() if id_ in running and old.engine not in answers}
+        for containers in answers.values():
+            known |= {container.id: container for container in containers}
+        self.known = known
+        return answers.keys()
+
+
+_memory = _ContainerMemory()
+
+
+class ContainerHold(SideEffect):
+    """The container or the project with this name, or the container with this id.
 
     The kernel shows which containers run. An engine is asked only for their names, and for why one has ended.
     """
 
-    def __init__(self) -> None:
-        self._known: Mapping[str, ListedContainer] = {}
-        """By id: the last answers of the engines. Threads replace this as a whole."""
-        self._watched: dict[str, Mapping[str, ListedContainer]] = {}
-        """By hold and id: what the last probe of its service has seen. That may be renamed or removed since."""
-
-    def find_active(self, names: Collection[str]) -> Mapping[str, Leftover | Unknown]:
-        ids = _list_running_ids()
-        containers = engines.list_containers()
-        present = set[str]()
+    def observe(self, _sid: str, /) -> str:
+        ids = self.survey.read(_list_running_ids)
+        containers = self.survey.read(engines.list_containers)
         for container in containers:
-            if container.is_running or container.id in ids:
-                present.update(container.names)
-                # After `docker rename`, the stop command misses the container, and a start would create a second one.
-                present.update(name for name in names if container.id in self._watched.get(name, ()))
-        held = select_present(names, present)
+            # After `docker rename`, the stop command misses the container, and a start would create a second one.
+            is_own = self.name in container.names or container.id in self._get_watched()
+            if is_own and (container.is_running or container.id in ids):
+                return self.name
         # Only its engine has the name of a container, so one that runs without its engine may be any.
         if ids - {container.id for container in containers}:
-            return {name: held.get(name, _UNNAMED) for name in names}
-        return held
+            raise UnknownHoldError(_UNNAMED.text, advice=_UNNAMED.advice)
+        return ""
 
-    def is_evident(self, name: str) -> bool:
-        running = list_running_containers()
-        if not running <= self._known.keys():
-            self._ask_engines(running)
-        return any(container.id in running for container in self._list_known(name))
+    def check_starters(self, _sid: str, /) -> Starters:
+        containers = self.survey.read(engines.list_containers)
+        return Starters.join(_check_policy(container) for container in containers if self.name in container.names)
 
-    def observe_activity(self, name: str, seen: Collection[str] | None, since_s: float, /) -> Activity | Unknown:
+    def is_evident(self) -> bool:
         running = list_running_containers()
-        members = self._list_members(name)
+        if not running <= _memory.known.keys():
+            _memory.ask_engines(running)
+        return any(container.id in running for container in self._list_known())
+
+    def observe_activity(self, seen: Collection[str] | None, since_s: float, /) -> Activity | Unknown:
+        running = list_running_containers()
+        members = self._list_members()
         activity = _describe_activity(members, running, since_s)
-        is_current = running <= self._known.keys() and all(old.id in running for old in members if old.is_running)
+        is_current = running <= _memory.known.keys() and all(old.id in running for old in members if old.is_running)
         if is_current and _is_steady(activity, seen):
-            self._watch(name, members, activity.active)
+            self._watch(members, activity.active)
             return activity
-        answered = self._ask_engines(running)
-        members = self._list_members(name)
+        answered = _memory.ask_engines(running)
+        members = self._list_members()
         activity = _describe_activity(members, running, since_s)
         ended = {*(seen or ())}.difference(activity.active)
         if silent := {piece.partition("/")[0] for piece in ended}.difference(answered):
             return Unknown(f"{min(silent)} does not answer", "start it")
-        if not (seen or activity.active or running <= self._known.keys()):
+        if not (seen or activity.active or running <= _memory.known.keys()):
             return _UNNAMED
         if seen is None:  # a one-shot container may have ended before the first probe
             ended = {_name_piece(member) for member in members if _has_begun(member, since_s)} & {*activity.completed}
             earlier = []  # those of the previous run had the same names, and were stopped
         else:
-            earlier = [old for old in self._watched.get(name, {}).values() if _name_piece(old) in ended]
-        self._watch(name, [*earlier, *members], {*activity.active, *ended})
-        return _add_ends(activity, (old for old in self._watched[name].values() if _name_piece(old) in ended))
+            earlier = [old for old in self._get_watched().values() if _name_piece(old) in ended]
+        self._watch([*earlier, *members], {*activity.active, *ended})
+        return _add_ends(activity, (old for old in self._get_watched().values() if _name_piece(old) in ended))
 
-    def _watch(self, name: str, containers: Iterable[ListedContainer], pieces: Collection[str]) -> None:
-        self._watched[name] = {container.id: container for container in containers if _name_piece(container) in pieces}
-
-    def stop_copy(self, name: str) -> None:
+    def stop_copy(self) -> None:
         """Stop the containers that the name alone identifies, such as those of a Quadlet."""
-        stop_own(name, Definition())
+        stop_own(self.name, Definition())
 
-    def _ask_engines(self, running: Collection[str]) -> Collection[str]:
-        """Update the known containers, and return the engines that have answered."""
-        answers = engines.ask_engines()
-        known = {id_: old for id_, old in self._known.items() if id_ in running and old.engine not in answers}
-        for containers in answers.values():
-            known |= {container.id: container for container in containers}
-        self._known = known
-        return answers.keys()
+    def _get_watched(self) -> Mapping[str, ListedContainer]:
+        return _memory.watched.get(self.name, {})
 
-    def _list_known(self, name: str) -> list[ListedContainer]:
-        return [container for container in self._known.values() if name in container.names]
+    def _watch(self, containers: Iterable[ListedContainer], pieces: Collection[str]) -> None:
+        watched = {container.id: container for container in containers if _name_piece(container) in pieces}
+        _memory.watched[self.name] = watched
 
-    def _list_members(self, name: str) -> list[ListedContainer]:
+    def _list_known(self) -> list[ListedContainer]:
+        return [container for container in _memory.known.values() if self.name in container.names]
+
+    def _list_members(self) -> list[ListedContainer]:
         """Return the containers that must keep running. A renamed one keeps the name under which it was seen."""
-        known = self._known
-        members = {container.id: container for container in self._list_known(name) if _is_member(container, name)}
-        for watched in self._watched.get(name, {}).values():
+        known = _memory.known
+        members = {container.id: container for container in self._list_known() if _is_member(container, self.target)}
+        for watched in self._get_watched().values():
             if watched.id in known:
                 members[watched.id] = replace(known[watched.id], name=watched.name)
         return [*members.values()]
 
-    def check_starters(self, names: Collection[str], /) -> Starters:
-        return engines.check_starters(names)
+
+def _check_policy(container: ListedContainer) -> Starters:
+    """Return the container's restart policy as a starter, if it is one."""
+    if container.is_of_quadlet:
+        # The policy of a .kube file is a default, and restarts containers only while their unit runs.
+        is_starter = container.starts_at_boot()
+        advice = f"run `systemctl disable {PODMAN_RESTART_UNIT}`, or give the pod restartPolicy: Never and restart it"
+    else:
+        is_starter = container.has_policy
+        advice = f"remove that setting, and run `{container.engine} update --restart=no {shlex.quote(container.name)}`"
+    if not is_starter:
+        return Starters(())
+    stops = (container.stop_command,) if container.is_running else ()
+    cause = f"the container {container.name} has the restart policy {container.policy}"
+    return Starters((cause,), stops, advice=(advice,))
 
 
 def _is_member(container: ListedContainer, name: str) -> bool:
     """Whether a container that has this name must keep running. A one-off container is no member of its project."""
-    is_only_by_project = name == f"container:{container.project}" and container.project != container.name
+    is_only_by_project = name == container.project and container.project != container.name
     return not (container.is_one_off and is_only_by_project)
 
 

@@ -41,7 +41,7 @@ def check_layers_below(sid: str, name: str) -> Starters:
     The search ends at DRBD, because the devices below that belong to their node.
     """
     if volume := find_volume(name):
-        return VolumeGroup(*volume).check_boot_starters(sid)
+        return VolumeGroup(*volume).check_starters(sid)
     link = find_link(name)
     if read_number(link) and _is_luks(device := locate_in_sysfs(link)):
         return Starters.join(check_layers_below(sid, f"/dev/{lower.name}") for lower in list_lower_devices(device))

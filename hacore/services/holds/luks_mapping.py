@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from hacore.core.documents.hold_names import LuksName
 from hacore.core.operations.driver import Starters
 from hacore.linux.device_mapper import list_mapped_devices
 from hacore.linux.file_access import read_head
-from hacore.services.holds.kind import Hold
+from hacore.services.holds.device_identity import identify_raw_device
+from hacore.services.holds.hold import Hold, Identity
 from hacore.services.holds.lower_layers import check_layers_below
-from hacore.services.stable_names import is_same_disk
+from hacore.services.stable_names import find_link, is_same_disk
 
 CRYPTTAB = Path("/etc/crypttab")
 
@@ -20,16 +22,16 @@ class LuksMapping(Hold):
     def __init__(self, mapping: str, disk: str = "") -> None:
         self._mapping = mapping
         self._disk = disk
+        self.name = str(LuksName(mapping))
 
-    @property
-    def name(self) -> str:
-        return f"luks:{self._mapping}"
+    def identify(self, sid: str, home: Path, /) -> set[Identity]:
+        return identify_raw_device(sid, home, find_link(self._disk or f"/dev/mapper/{self._mapping}"))
 
-    def find_holder(self, _sid: str, /) -> str:
+    def observe(self, _sid: str, /) -> str:
         is_open = any(device.name == self._mapping for device in list_mapped_devices("CRYPT-"))
         return f"/dev/mapper/{self._mapping} is open" if is_open else ""
 
-    def check_boot_starters(self, sid: str, /) -> Starters:
+    def check_starters(self, sid: str, /) -> Starters:
         below = check_layers_below(sid, self._disk) if self._disk else Starters(())
         return Starters.join([self._check_crypttab(), below])
 

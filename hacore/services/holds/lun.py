@@ -6,10 +6,12 @@ import json
 from os.path import realpath
 from pathlib import Path
 
+from hacore.core.documents.hold_names import LunName
 from hacore.core.operations.driver import ServiceError, Starters
 from hacore.linux import procfs
 from hacore.linux.file_access import read_attribute
-from hacore.services.holds.kind import Hold
+from hacore.services.holds.device_identity import identify_raw_device
+from hacore.services.holds.hold import Hold, Identity
 from hacore.services.holds.lower_layers import check_layers_below
 
 BACKSTORES = Path("/sys/kernel/config/target/core")
@@ -22,18 +24,18 @@ class Lun(Hold):
 
     def __init__(self, path: str) -> None:
         self._path = path
+        self.name = str(LunName(path))
 
-    @property
-    def name(self) -> str:
-        return f"lun:{self._path}"
+    def identify(self, sid: str, home: Path, /) -> set[Identity]:
+        return identify_raw_device(sid, home, self._path) if self._path.startswith("/dev/") else set()
 
-    def find_holder(self, _sid: str, /) -> str:
+    def observe(self, _sid: str, /) -> str:
         for file in BACKSTORES.glob("*/*/udev_path"):
             if self._is_own(read_attribute(file)):
                 return f"{self._path} is the backstore {file.parent.name} of LIO"
         return ""
 
-    def check_boot_starters(self, sid: str, /) -> Starters:
+    def check_starters(self, sid: str, /) -> Starters:
         below = check_layers_below(sid, self._path) if self._path.startswith("/dev/") else Starters(())
         return Starters.join([self._check_saved_configurations(sid), below])
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from pathlib import Path
 
 from hacore.core.documents.hold_names import MountName
 from hacore.core.evidence.hold_rules import Activity
-from hacore.core.evidence.observations import Leftover, Unknown
+from hacore.core.evidence.observations import Unknown
 from hacore.core.operations.driver import MissingDeviceError, Starters
 from hacore.linux import process_search, procfs
 from hacore.linux.procfs import Mount
@@ -17,9 +17,10 @@ from hacore.linux.shared_storage import is_shared
 from hacore.services import block_devices
 from hacore.services.block_devices import list_all_mounts
 from hacore.services.holds.boot_mounts import list_boot_mounts
-from hacore.services.holds.kind import Hold, HoldKind, select_present
+from hacore.services.holds.device_identity import drop_cached_blocks, identify_file_system
+from hacore.services.holds.hold import Hold, Identity, SideEffect
 from hacore.services.holds.lower_layers import check_layers_below, find_volume
-from hacore.services.stable_names import find_device, is_same_disk, name_disk
+from hacore.services.stable_names import find_device, find_link, is_same_disk, list_devices, name_disk, read_number
 from hacore.services.workloads import printable
 
 _BY_ID = re.compile(r"(?:-U|--uuid|UUID|(-L|--label|LABEL))[\s=]*(.+)")
@@ -31,32 +32,44 @@ _BOOT_POINTS = {"/boot", "/boot/efi", "/efi"}
 """systemd mounts these on demand, and on nodes from one image they have the same UUID."""
 
 
-class MountKind(HoldKind):
-    """Names are ``mount:/DIRECTORY``."""
+class MountPoint(SideEffect):
+    """Any mount on a directory."""
 
-    def find_active(self, names: Collection[str]) -> Mapping[str, Leftover | Unknown]:
-        held = select_present(names, _list_mounts())
-        for name in held:
-            if users := process_search.describe_mount_users(name.partition(":")[2]):
-                held[name] = Leftover(f"it still holds {name}, which is in use by {users}")
-        return held
+    def identify(self, sid: str, home: Path, /) -> set[Identity]:
+        """Return the identity of the disk that is mounted there. Before that, nothing shows which disk it will be."""
+        for mount in list_disks_on(self.target)[-1:]:
+            # The source may be a link, which leads elsewhere by now. btrfs has a device number of its own.
+            devices = [mount.source, *map(str, Path("/dev").glob("*"))]
+            for device in devices:
+                if mount.filesystem == "btrfs" or read_number(device) == mount.device:
+                    return {identify_file_system(sid, home, device)}
+        return set()
 
-    def check_boot_starters(self, names: Collection[str], /) -> Starters:
-        """Search for mounts of disks on these directories. Any node may mount a file server."""
-        mounts = (mount for mount in list_boot_mounts() if name_disk(mount.source).startswith("/dev/"))
-        return Starters.join(mount.starter for mount in mounts if f"mount:{os.path.normpath(mount.point)}" in names)
+    def observe(self, _sid: str, /) -> str:
+        if self.name not in self.survey.read(_list_mounts):
+            return ""
+        users = process_search.describe_mount_users(self.target)
+        return f"{self.name}, which is in use by {users}" if users else self.name
 
-    def is_evident(self, name: str) -> bool:
-        return any(mount.filesystem != "autofs" for mount in _list_own_mounts_on(name))
+    def check_starters(self, _sid: str, /) -> Starters:
+        """Search for mounts of disks on the directory. Any node may mount a file server."""
+        mounts = (mount for mount in self.survey.read(list_boot_mounts) if os.path.normpath(mount.point) == self.target)
+        return Starters.join(mount.starter for mount in mounts if name_disk(mount.source).startswith("/dev/"))
 
-    def observe_activity(self, name: str, seen: Collection[str] | None, since_s: float, /) -> Activity | Unknown:
-        if _list_own_mounts_on(name):  # an automounter ends an idle mount, and repeats it at the next access
-            return Activity((name,))
-        return super().observe_activity(name, seen, since_s)
+    def is_evident(self) -> bool:
+        return any(mount.filesystem != "autofs" for mount in self._list_own_mounts())
 
-    def is_shareable(self, name: str, /) -> bool:
-        mounts = [mount for mount in _list_own_mounts_on(name) if mount.filesystem != "autofs"]
+    def observe_activity(self, seen: Collection[str] | None, since_s: float, /) -> Activity | Unknown:
+        if self._list_own_mounts():  # an automounter ends an idle mount, and repeats it at the next access
+            return Activity((self.name,))
+        return super().observe_activity(seen, since_s)
+
+    def is_shareable(self) -> bool:
+        mounts = [mount for mount in self._list_own_mounts() if mount.filesystem != "autofs"]
         return bool(mounts) and all(mount.filesystem in NETWORK_FILESYSTEMS for mount in mounts)
+
+    def _list_own_mounts(self) -> list[Mount]:
+        return [mount for mount in procfs.read_own_mounts() if name_mount(mount) == self.name]
 
 
 def name_mount(mount: Mount) -> str:
@@ -64,26 +77,47 @@ def name_mount(mount: Mount) -> str:
     return str(MountName(printable(mount.point)))
 
 
-def _list_own_mounts_on(name: str) -> list[procfs.Mount]:
-    return [mount for mount in procfs.read_own_mounts() if name_mount(mount) == name]
+def list_disks_on(point: str) -> list[Mount]:
+    """Return root's mounts of disks on a directory without links in its path. The last one hides the others."""
+    mounts = (mount for mount in procfs.read_own_mounts() if mount.point == point)
+    return [mount for mount in mounts if mount.source.startswith("/dev/") and not mount.is_of_user]
 
 
 class MountHold(Hold):
-    """A mount on ``directory``. Its ``source`` is a disk, or for the agent Filesystem also a share or a directory."""
+    """A mount on ``directory``. Its ``source`` is a disk, or for the agent Filesystem also a share or a directory.
 
-    def __init__(self, source: str, directory: str) -> None:
+    ``is_link``: the service mounts what the path leads to, and does not search for a UUID or a label in it.
+    """
+
+    def __init__(self, source: str, directory: str, *, is_link: bool = False) -> None:
         self._source = source
         self._directory = directory
-
-    @property
-    def name(self) -> str:
-        return f"mount:{os.path.normpath(self._directory)}"
+        self.is_link = is_link
+        self.name = str(MountName(os.path.normpath(directory)))
 
     @property
     def is_disk(self) -> bool:
         return self._source.startswith(("/dev/", "PARTUUID=", "PARTLABEL=")) or bool(_BY_ID.fullmatch(self._source))
 
-    def find_holder(self, sid: str, /) -> str:
+    def list_devices(self, sid: str) -> list[str]:
+        """Return the devices that the service might mount."""
+        if not self.is_disk:
+            return []
+        if self.is_link:
+            link = find_link(self._source)
+            return [link] if read_number(link) else []
+        return list_devices(sid, self._source)
+
+    def identify(self, sid: str, home: Path, /) -> set[Identity]:
+        identities = set()
+        for device in self.list_devices(sid):
+            drop_cached_blocks(sid, home, device)
+            identity = identify_file_system(sid, home, device)
+            if identity.uuid or not block_devices.find_fault(sid, home, device, block_devices.ANSWER_TIMEOUT_S):
+                identities.add(identity)
+        return identities
+
+    def observe(self, sid: str, /) -> str:
         """Return what uses the disk, or without a disk, where the source is mounted in any namespace."""
         device = _find_disk(self._source)
         if device.is_block_device():
@@ -105,7 +139,7 @@ class MountHold(Hold):
         if fault := block_devices.find_fault(sid, home, device, block_devices.ANSWER_TIMEOUT_S):
             raise MissingDeviceError(f"the disk {self._source} has failed: {fault}", sid, advice="see `dmesg`")
 
-    def check_boot_starters(self, sid: str, /) -> Starters:
+    def check_starters(self, sid: str, /) -> Starters:
         """Search for other mounts of the disk or on the directory, and for what activates a volume or array below."""
         directory = os.path.normpath(self._directory)
         mounts = [

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-
-from hacore.core.evidence.observations import Leftover, Unknown
-from hacore.services.holds.kind import HoldKind, select_present
+from hacore.services.holds.hold import SideEffect
 from hacore.services.workloads import list_units_and_guests
 
 
-class UnitKind(HoldKind):
-    """Names are ``unit:NAME.service`` or ``unit:NAME.scope``. Such a hold is active while it has processes."""
+class OtherUnit(SideEffect):
+    """The unit NAME.service or NAME.scope. It is active while it has processes."""
 
-    def find_active(self, names: Collection[str]) -> Mapping[str, Leftover | Unknown]:
-        return select_present(names, list_units_and_guests())
+    def observe(self, _sid: str, /) -> str:
+        return self.name if self.name in self.survey.read(list_units_and_guests) else ""

@@ -14,11 +14,13 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from hacore.core.documents.hold_names import ThinPoolName, VolumeGroupName
 from hacore.core.operations.driver import MissingDeviceError, NotProvisionedError, Starters
 from hacore.linux.device_mapper import MappedDevice, list_mapped_devices
+from hacore.services.block_devices import ANSWER_TIMEOUT_S
 from hacore.services.execution.helper_process import run
 from hacore.services.holds import raid_array
-from hacore.services.holds.kind import Hold
+from hacore.services.holds.hold import Hold, Identity
 from hacore.services.stable_names import name_path, read_number
 
 LVM_TIMEOUT_S = 20.0
@@ -82,10 +84,13 @@ class VolumeGroup(Hold):
     def __init__(self, group: str, volume: str = "") -> None:
         self.group = _strip_dev(group)
         self.volume = volume
+        self.name = str(VolumeGroupName(self.group))
 
-    @property
-    def name(self) -> str:
-        return f"vg:{self.group}"
+    def identify(self, sid: str, _home: Path, /) -> set[Identity]:
+        """Return the group's UUID. Unlike that of a volume's file system, it can be read before anything is active."""
+        options = ("--readonly", "--foreign", "--nohints", "--noheadings", "--options", "vg_uuid")
+        result = run(sid, ("lvm", "vgs", *options, "--select", f'vg_name="{self.group}"'), ANSWER_TIMEOUT_S)
+        return {Identity(f"VG_UUID={uuid}", uuid) for uuid in result.require_success("vgs", sid).split()}
 
     def list_active(self) -> list[ActiveVolume]:
         """Return its devices. Hidden ones count unless they may serve another volume, because they write, too."""
@@ -99,7 +104,7 @@ class VolumeGroup(Hold):
         visible = (volume for volume in _list_active_volumes() if not volume.is_hidden)
         return any(volume.group == self.group and volume.name != self.volume for volume in visible)
 
-    def find_holder(self, _sid: str, /) -> str:
+    def observe(self, _sid: str, /) -> str:
         names = [f"/dev/mapper/{volume.device.name}" for volume in self.list_active()]
         return f"{names[0]} is active" if names else ""
 
@@ -127,7 +132,7 @@ class VolumeGroup(Hold):
             raise NotProvisionedError(text, sid, advice='set global/system_id_source to "uname" in lvm.conf')
         return owner
 
-    def check_boot_starters(self, sid: str, /) -> Starters:
+    def check_starters(self, sid: str, /) -> Starters:
         """Search all volumes of the group, because they may share a thin pool, and the RAID arrays below them.
 
         The system id of another node does not count, because each start takes the group over.
@@ -172,12 +177,12 @@ class ThinPools(Hold):
 
     def __init__(self, group: str) -> None:
         self._group = VolumeGroup(group)
+        self.name = str(ThinPoolName(self._group.group))
 
-    @property
-    def name(self) -> str:
-        return f"thinpool:{self._group.group}"
+    def identify(self, sid: str, home: Path, /) -> set[Identity]:
+        return self._group.identify(sid, home)
 
-    def find_holder(self, _sid: str, /) -> str:
+    def observe(self, _sid: str, /) -> str:
         pools = [volume.name for volume in self._group.list_active() if volume.name.endswith("_tmeta")]
         return f"another volume keeps {self._group.group}/{pools[0].removesuffix('_tmeta')} active" if pools else ""
 

@@ -20,7 +20,7 @@ from hacore.linux.file_access import read_attribute, replace_private
 from hacore.linux.procfs import Mount
 from hacore.services.block_devices import ANSWER_TIMEOUT_S, list_all_mounts
 from hacore.services.execution.helper_process import run
-from hacore.services.holds.kind import Hold
+from hacore.services.holds.hold import Hold, Identity
 from hacore.services.holds.zfs_datasets import list_datasets
 from hacore.services.service_processes import read_record
 
@@ -63,10 +63,14 @@ class ZfsPool(Hold):
     def __init__(self, pool: str, guid: str = "") -> None:
         self.pool = pool
         self._guid = guid
+        self.name = str(PoolName(pool))
 
-    @property
-    def name(self) -> str:
-        return f"pool:{self.pool}"
+    def identify(self, sid: str, _home: Path, /) -> set[Identity]:
+        try:
+            guid = self._guid or self._read_statistic("guid") or self.find_guid(sid)
+        except MissingDeviceError:
+            return set()
+        return {Identity(f"POOL_GUID={guid}", guid)}
 
     def read_state(self) -> str:
         """Return the pool's health, such as ONLINE or SUSPENDED; "" if it is not imported here."""
@@ -77,7 +81,7 @@ class ZfsPool(Hold):
     def has_mount(self, mount: Mount) -> bool:
         return name_pool_of(mount) == self.name
 
-    def find_holder(self, _sid: str, /) -> str:
+    def observe(self, _sid: str, /) -> str:
         if not self.read_state():
             return ""
         for mount, place in list_all_mounts():
@@ -149,7 +153,7 @@ class ZfsPool(Hold):
         result = run(sid, ("zpool", "get", "-H", "-o", "value", "multihost", self.pool), ANSWER_TIMEOUT_S)
         return result.require_success("zpool get", sid).strip() != "on"
 
-    def check_boot_starters(self, sid: str, /) -> Starters:
+    def check_starters(self, sid: str, /) -> Starters:
         searches = []
         if self.pool in _list_cached_pools(sid):
             advice = f"on each node that has it in that file, run `zpool set cachefile=none {shlex.quote(self.pool)}`"

@@ -57,7 +57,7 @@ def observe(names: Collection[str]) -> Observations:
 
 def glance(names: Iterable[str]) -> Observations:
     """Return the holds whose containers the kernel shows. Podman is asked only for the names of new containers."""
-    return [Processes(f"those of {name}") for name in names if holds.get_kind(name).is_evident(name)]
+    return [Processes(f"those of {hold.name}") for hold in holds.make_holds(names) if hold.is_evident()]
 
 
 def stop(names: Collection[str]) -> Observations:
@@ -66,7 +66,7 @@ def stop(names: Collection[str]) -> Observations:
         return []
     for name in held:
         with suppress(ServiceError):  # the next look shows the result
-            holds.get_kind(name).stop_copy(name)
+            holds.make_hold(name).stop_copy()
     return observe(names)
 
 

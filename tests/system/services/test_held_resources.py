@@ -257,9 +257,9 @@ def test_mount_without_a_disk_is_looked_up_in_all_namespaces(
 def test_disk_that_cannot_be_opened_is_held_while_it_is_mounted(tmp_path: Path) -> None:
     hold = MountHold("/dev/shm/lost", str(tmp_path))
     run_shell("mount -t tmpfs tmpfs /dev/shm; mknod /dev/shm/lost b 60 0")  # a number without a driver
-    assert not hold.find_holder("ocf:disk")
+    assert not hold.observe("ocf:disk")
     run_shell(f"mount -t tmpfs /dev/shm/lost {tmp_path}")
-    assert hold.find_holder("ocf:disk") == f"/dev/shm/lost is mounted on {tmp_path}"
+    assert hold.observe("ocf:disk") == f"/dev/shm/lost is mounted on {tmp_path}"
 
 
 @in_own_namespaces
@@ -268,7 +268,7 @@ def test_lost_disk_is_held_by_a_copy_although_it_is_also_mounted_elsewhere(tmp_p
     run_shell(f"mount -t tmpfs /dev/lost {tmp_path}; mount --bind {tmp_path} /mnt")
     with run_process(*PRIVATE_COPY) as copy:
         run_shell(f"umount {tmp_path}")
-        holder = hold.find_holder("ocf:disk")
+        holder = hold.observe("ocf:disk")
     assert f"in the mount namespace of process {copy.pid} " in holder
 
 

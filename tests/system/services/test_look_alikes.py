@@ -108,7 +108,7 @@ def let_users_mount_fuse() -> None:
 )
 def test_mount_of_a_user_is_no_hold(mount: str) -> None:
     with run_in_user_namespace(f"mount {mount} /mnt"):
-        assert [hold.find_holder("ocf:fs") for hold in (SHARE, DISK)] == ["", ""]
+        assert [hold.observe("ocf:fs") for hold in (SHARE, DISK)] == ["", ""]
         assert not holds.find_held(["mount:/mnt"])
 
 
@@ -117,12 +117,12 @@ def test_mount_of_a_user_is_no_hold(mount: str) -> None:
 def test_copy_of_a_real_mount_is_a_hold_but_a_look_alike_of_its_type_is_not() -> None:
     let_users_mount_fuse()
     with run_in_user_namespace(MOUNT_FUSE):
-        assert not SHARE.find_holder("ocf:fs")
+        assert not SHARE.observe("ocf:fs")
         assert not holds.find_held(["mount:/mnt"])
     run_shell(MOUNT_FUSE.replace("/mnt", "/media").replace("data", "real"))
     with run_in_user_namespace("true") as pid:
         run_shell("umount -c /media")
-        assert f"process {pid} " in MountHold("nas:/real", "/media").find_holder("ocf:fs")
+        assert f"process {pid} " in MountHold("nas:/real", "/media").observe("ocf:fs")
         assert holds.find_held(["mount:/media"])
 
 
@@ -143,7 +143,7 @@ def test_fuse_mount_of_a_user_is_no_hold_if_it_ends_during_the_search() -> None:
     with run_in_user_namespace(MOUNT_FUSE):
         tables = list(procfs.read_mount_tables())
     with patch.object(procfs, "read_mount_tables", return_value=tables):
-        assert not SHARE.find_holder("ocf:fs")
+        assert not SHARE.observe("ocf:fs")
 
 
 @needs_fuse
@@ -153,7 +153,7 @@ def test_copy_of_a_real_mount_is_a_hold_where_the_node_has_another_mount() -> No
     run_shell("mount -t tmpfs none /srv; " + MOUNT_FUSE.replace("data", "volume"))
     with run_process("unshare", "--mount", "sh", "-ec", "mount -c --move /mnt /srv; echo; read -r _"):
         run_shell("umount -c /mnt")
-        assert "on /srv " in MountHold("nas:/volume", "/mnt").find_holder("ocf:fs")
+        assert "on /srv " in MountHold("nas:/volume", "/mnt").observe("ocf:fs")
 
 
 @needs_fuse

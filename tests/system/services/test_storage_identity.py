@@ -26,8 +26,7 @@ from hacore.core.protocol.store_requests import Snapshot
 from hacore.node.reports.prerequisites import _ServiceCheck
 from hacore.node.runtime import identity_keeper
 from hacore.node.runtime.identity_keeper import IdentityKeeper
-from hacore.services import disk_identity
-from hacore.services.holds import zfs_pool
+from hacore.services.holds import device_identity, zfs_pool
 from hacore.services.local_host import LocalHost
 from hacore.services.ocf import OcfDriver
 from hacore.services.stable_names import read_number
@@ -187,7 +186,7 @@ def test_outdated_link_that_the_agent_would_follow_is_refused(tmp_path: Path) ->
 @in_own_namespaces
 def test_probe_that_hangs_leaves_the_service_running(tmp_path: Path, sid: str) -> None:
     patch = pytest.MonkeyPatch()
-    patch.setattr(disk_identity, "ANSWER_TIMEOUT_S", 0.5)
+    patch.setattr(device_identity, "ANSWER_TIMEOUT_S", 0.5)
     with make_site(tmp_path, sid, STABLE) as site:
         with (site.host.home / f"identity-{read_number(site.own)}.lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)

@@ -45,4 +45,4 @@ def test_disk_below_a_thin_volume_is_searched(tmp_path: Path, monkeypatch: pytes
             backup.read_text().replace("physical_volumes {", f"{describe_volumes()}\nphysical_volumes {{")
         )
         run_command("lvm", "vgcfgrestore", "--force", "--yes", "--file", backup, "shared")
-        assert VolumeGroup("shared", "data").check_boot_starters("disk:data").found == (disk,)
+        assert VolumeGroup("shared", "data").check_starters("disk:data").found == (disk,)

@@ -13,7 +13,7 @@ import pytest
 from hacore.core.operations.driver import MoveFailedError
 from hacore.linux import procfs
 from hacore.services import engines, libvirt
-from hacore.services.holds import find_held, get_kind
+from hacore.services.holds import find_held, make_hold
 from hacore.services.libvirt import LibvirtDriver, guest
 from hacore_lab.testing.driver_contract import DriverContract, ExampleService
 from tests.support.processes import run_with_title
@@ -187,13 +187,13 @@ def test_definition_and_autostart_are_starters(host: Host) -> None:
     (host.path / "qemu/autostart").mkdir(parents=True)
     (host.path / "qemu/web.xml").symlink_to(host.path / "web.xml")
     assert host.service("check_starters").found
-    assert not get_kind("guest:web").check_starters(["guest:web"]).found
+    assert not make_hold("guest:web").check_starters(SID).found
     (host.path / "qemu/autostart/web.xml").symlink_to(host.path / "web.xml")
-    assert get_kind("guest:web").check_starters(["guest:web"]).found
+    assert make_hold("guest:web").check_starters(SID).found
 
 
 @pytest.mark.usefixtures("running")
 def test_guest_is_held_until_its_copy_is_stopped(host: Host) -> None:
     assert list(find_held(["guest:web", "guest:no-such-guest"])) == ["guest:web"]
-    get_kind("guest:web").stop_copy("guest:web")
+    make_hold("guest:web").stop_copy()
     assert host.list_calls()[-1] == "here destroy"

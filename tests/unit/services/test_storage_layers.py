@@ -10,7 +10,7 @@ import pytest
 from hacore.linux import shared_storage
 from hacore.services.disk import layer
 from hacore.services.disk.logical_volume import LogicalVolume
-from hacore.services.holds import check_boot_starters, find_held, luks_mapping, lun, raid_array
+from hacore.services.holds import check_starters, find_held, luks_mapping, lun, raid_array
 from hacore.services.holds.lun import Lun
 from hacore.services.holds.volume_group import VolumeGroup
 from tests.support.service_handle import ServiceHandle, fails, open_local
@@ -137,7 +137,7 @@ def test_volume_of_a_lost_disk_is_removed_unless_it_is_exported(machine: Machine
 @pytest.mark.parametrize("automatic", [0, 1])
 def test_autoactivation_is_a_starter(machine: Machine, automatic: int) -> None:
     machine.set_volume(automatic=automatic)
-    assert len(VolumeGroup("files").check_boot_starters(SID).found) == automatic
+    assert len(VolumeGroup("files").check_starters(SID).found) == automatic
 
 
 @pytest.mark.parametrize(("uuid", "held"), [("CRYPT-1", ["luks:vault"]), ("mpath-1", [])])
@@ -158,13 +158,13 @@ def test_open_luks_device_is_held(machine: Machine, uuid: str, held: list[str]) 
 )
 def test_line_of_crypttab_is_a_starter(machine: Machine, line: str, is_starter: bool) -> None:
     machine.write("crypttab", line)
-    assert bool(check_boot_starters(["luks:vault"]).found) == is_starter
+    assert bool(check_starters(["luks:vault"]).found) == is_starter
 
 
 def test_saved_export_is_a_starter(machine: Machine) -> None:
     machine.write("saveconfig.json", '{"storage_objects": [{"dev": "/srv/image"}]}')
-    assert Lun("/srv/image").check_boot_starters(SID).found
-    assert not Lun("/srv/other").check_boot_starters(SID).found
+    assert Lun("/srv/image").check_starters(SID).found
+    assert not Lun("/srv/other").check_starters(SID).found
 
 
 @pytest.mark.parametrize(

@@ -13,11 +13,11 @@ from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_version_risk
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, RESOURCES, SETTINGS
+from hacore.core.documents.node_reports import Autostart
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.findings.codes import WarningCode
 from hacore.core.findings.traits import Subject
 from hacore.core.manager.node_lifecycle import Registration
-from hacore.core.operations.driver import Starters
 from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError, etcd
@@ -305,7 +305,7 @@ OTHER_CASES: dict[str, tuple[str, Change]] = {
     "config_invalid without access": ("fail", answering(machine_checks, "lock_holder_pid", PermissionError(13, "no"))),
     "autostart_found": (
         "warn",
-        answering(doctor, "check_starters", Starters(("a guest starts",), advice=("disable it",))),
+        answering(doctor, "list_autostarts", [Autostart(("guest:web",), "a guest starts", "disable it")]),
     ),
     "store_filling on a full etcd": ("warn", fill_etcd),
     "store_fragile corosync_little_headroom": ("warn", pretend_pmxcfs),
