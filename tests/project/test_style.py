@@ -96,6 +96,12 @@ def test_records_are_structs() -> None:
     assert others == {"linux/procfs", "protocol/properties", "proxmox/pmxcfs_worker"}
 
 
+def test_one_module_spells_the_prefixes_of_holds() -> None:
+    """``container:``, ``guest:`` and ``unit:`` begin the ids of services, too, so they cannot be checked."""
+    paths = {*PRODUCT} - {ROOT / "hacore/core/documents/hold_names.py"}
+    assert find_in(paths, re.compile(r'"(?:address|luks|lun|mount|pool|thinpool|vg):["{]').findall) == []
+
+
 def test_nothing_reads_the_wall_clock() -> None:
     paths = {*PRODUCT} - {ROOT / name for name in WALL_CLOCK_ALLOWED}
     assert find_in(paths, find_wall_clock_uses) == []

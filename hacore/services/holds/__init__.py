@@ -85,16 +85,19 @@ def list_autostarts(*, is_boot_only: bool) -> list[Autostart]:
     With ``is_boot_only``, a restart policy counts only if it would start its container after a loss of power.
     """
     survey = Survey()
-    candidates: list[tuple[Hold, list[str]]] = []
-    for container in sorted(survey.read(engines.list_containers), key=lambda container: container.name):
-        if container.starts_at_boot() or not is_boot_only:
-            candidates.append((ContainerHold(ContainerName(container.id), survey), container.names))
+    containers = sorted(survey.read(engines.list_containers), key=lambda container: container.name)
+    if is_boot_only:
+        containers = [container for container in containers if container.starts_at_boot()]
+    autostarts = []
+    for container in containers:
+        autostarts += _find_autostart(ContainerHold(ContainerName(container.id), survey), container.names)
     for name in survey.read(engines.list_boot_guests):
         guest = GuestHold(GuestName(name), survey)
-        candidates.append((guest, [guest.name]))
-    autostarts = []
-    for hold, names in candidates:
-        starters = hold.check_starters(hold.name)
-        if starters.found:
-            autostarts.append(Autostart(tuple(names), "; ".join(starters.found), "; ".join(starters.advice)))
+        autostarts += _find_autostart(guest, [guest.name])
     return autostarts
+
+
+def _find_autostart(hold: Hold, names: Iterable[str]) -> list[Autostart]:
+    """Return the starters of a hold as one entry of a report, if it has any. ``names`` are the ways to declare it."""
+    starters = hold.check_starters(hold.name)
+    return [Autostart(tuple(names), "; ".join(starters.found), "; ".join(starters.advice))] if starters.found else []

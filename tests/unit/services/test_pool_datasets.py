@@ -6,17 +6,19 @@ import json
 import os
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from hacore.core.documents.findings_report import PoolReport
 from hacore.core.documents.needed_mounts import NeededMounts
 from hacore.core.documents.pool_protection import explain_unprotected
-from hacore.core.operations.driver import Part, ServiceError
+from hacore.core.operations.driver import MissingDeviceError, Part, ServiceError
 from hacore.node.reports.pools import read_pool_report
 from hacore.services import data_mounts
 from hacore.services.disk import DiskDriver, layer
 from hacore.services.holds import find_held, zfs_pool
+from hacore.services.holds.hold import Identity
 from hacore.services.local_host import open_service
 from tests.support import zfs_stand_in
 from tests.support.service_handle import fails, open_local
@@ -120,6 +122,16 @@ def test_pool_is_held_until_it_is_exported(pool: Pool) -> None:
     assert list(find_held(["pool:tank", "pool:other"])) == ["pool:tank"]
     service.stop(0)
     assert zfs_pool.list_imported_pools() == []
+
+
+def test_pool_is_identified_by_its_guid(pool: Pool, monkeypatch: pytest.MonkeyPatch) -> None:
+    hold = zfs_pool.ZfsPool("tank")
+    assert hold.identify(PART.sid, pool.path) == {Identity("POOL_GUID=1", "1")}  # by the labels of its disks
+    pool.start()
+    (zfs_pool.STATISTICS / "tank/guid").write_text("2\n")
+    assert hold.identify(PART.sid, pool.path) == {Identity("POOL_GUID=2", "2")}
+    monkeypatch.setattr(zfs_pool.ZfsPool, "find_guid", Mock(side_effect=MissingDeviceError("no disk")))
+    assert zfs_pool.ZfsPool("other").identify(PART.sid, pool.path) == set()
 
 
 def test_suspended_pool_is_a_failure_and_cannot_be_stopped(pool: Pool, monkeypatch: pytest.MonkeyPatch) -> None:

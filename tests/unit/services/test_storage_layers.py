@@ -10,7 +10,8 @@ import pytest
 from hacore.linux import shared_storage
 from hacore.services.disk import layer
 from hacore.services.disk.logical_volume import LogicalVolume
-from hacore.services.holds import check_starters, find_held, luks_mapping, lun, raid_array
+from hacore.services.holds import check_starters, find_held, luks_mapping, lun, make_hold, raid_array
+from hacore.services.holds.hold import Identity
 from hacore.services.holds.lun import Lun
 from hacore.services.holds.volume_group import VolumeGroup
 from tests.support.service_handle import ServiceHandle, fails, open_local
@@ -24,6 +25,7 @@ cd "$(dirname "$0")"
 echo "$*" >> calls
 case "$*" in
     lvs*) cat volumes ;;
+    vgs*) cat uuids ;;
     systemid) echo "system ID: node1" ;;
     "lvchange --nohints --activate y"*) cp -r inactive/{DEVICE} block ;;
     "lvchange --nohints --activate n"*) [ ! -e lost ] && {{ [ -e stuck ] || rm -r block/{DEVICE}; }} ;;
@@ -132,6 +134,13 @@ def test_volume_of_a_lost_disk_is_removed_unless_it_is_exported(machine: Machine
     machine.write("backstores/iblock_0/shop/udev_path", "/dev/other")
     machine.service.stop(0)
     assert not machine.is_active
+
+
+@pytest.mark.parametrize("name", ["vg:files", "thinpool:files"])
+@pytest.mark.parametrize("uuids", [[], ["a-1"], ["a-1", "b-2"]])
+def test_each_group_with_the_name_is_identified(machine: Machine, name: str, uuids: list[str]) -> None:
+    machine.write("uuids", "\n".join(f"  {uuid}" for uuid in uuids))
+    assert make_hold(name).identify(SID, machine.path) == {Identity(f"VG_UUID={uuid}", uuid) for uuid in uuids}
 
 
 @pytest.mark.parametrize("automatic", [0, 1])
