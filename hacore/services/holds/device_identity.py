@@ -12,6 +12,9 @@ from hacore.services.holds.hold import Identity
 from hacore.services.holds.lower_layers import list_lower_devices
 from hacore.services.stable_names import BLKID_FOUND_NOTHING, locate_in_sysfs, read_number
 
+_WITHOUT_CONTENT = ("--usages", "nofilesystem,raid,crypto,other")
+"""With these options, blkid ignores all signatures. It would fail for a partition that has several."""
+
 
 def identify_raw_device(sid: str, home: Path, path: str) -> set[Identity]:
     """Return the identity of a device whose content belongs to others, and so must not count; none if it has none."""
@@ -40,7 +43,7 @@ def _find_key(sid: str, home: Path, device: Path) -> str:
     """Return :attr:`Identity.key` of a device in sysfs, without regard to its content; "" if it has none."""
     map_uuid = read_attribute(device / "dm/uuid")
     if (device / "partition").exists() or map_uuid.startswith("part"):  # the partitions of a map are maps, too
-        uuid = _read_tag(sid, home, f"/dev/{device.name}", "PART_ENTRY_UUID")
+        uuid = _read_tag(sid, home, f"/dev/{device.name}", "PART_ENTRY_UUID", *_WITHOUT_CONTENT)
         return f"PARTUUID={uuid}" if uuid else ""
     if map_uuid.startswith("LVM-"):
         return f"LV_UUID={map_uuid.removeprefix('LVM-')}"
@@ -53,9 +56,9 @@ def _find_key(sid: str, home: Path, device: Path) -> str:
     return f"WWID={wwid}" if wwid else ""
 
 
-def _read_tag(sid: str, home: Path, path: str, tag: str) -> str:
-    command = (*_lock(home, path), "/sbin/blkid", "--probe", "--output", "value", "--match-tag", tag, "--", path)
-    result = run(sid, command, ANSWER_TIMEOUT_S)
+def _read_tag(sid: str, home: Path, path: str, tag: str, *options: str) -> str:
+    command = ("/sbin/blkid", "--probe", *options, "--output", "value", "--match-tag", tag, "--", path)
+    result = run(sid, (*_lock(home, path), *command), ANSWER_TIMEOUT_S)
     return "" if result.code == BLKID_FOUND_NOTHING else result.require_success("blkid", sid).strip()
 
 

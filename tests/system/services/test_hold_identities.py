@@ -112,5 +112,7 @@ def test_partition_is_identified_by_its_entry(tmp_path: Path) -> None:
             assert identify(MountHold(partition, "/srv"), tmp_path) == {Identity("PARTUUID=0b1c2d3e-01", UUID)}
             assert identify(Lun(partition), tmp_path) == {Identity("PARTUUID=0b1c2d3e-01")}
             assert identify(Lun(disk), tmp_path) == set()  # the table is the content of the whole disk
+            run_shell(f"printf '\\1CD001\\1' | dd of={partition} bs=1 seek=32768 conv=fsync status=none")  # ISO 9660
+            assert identify(Lun(partition), tmp_path) == {Identity("PARTUUID=0b1c2d3e-01")}
         finally:
             run_command("delpart", disk, "1")
