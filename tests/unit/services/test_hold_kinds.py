@@ -4,8 +4,10 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import Autostart
+from hacore.core.evidence.hold_rules import Activity
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.services import engines, holds
 from hacore.services.engines import ListedContainer
@@ -65,6 +67,20 @@ def test_container_without_its_engine_makes_only_the_missing_holds_unknown(engin
         "container:cache": Unknown("containers run, but their engine does not answer", "start it"),
         "container:web": Leftover("it still holds container:web"),
     }
+
+
+def test_later_look_remembers_a_container_that_was_renamed(engine: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
+    ask_engines = Mock(return_value={"docker": [WEB]})
+    monkeypatch.setattr(engines, "ask_engines", ask_engines)
+    monkeypatch.setattr(containers, "list_running_containers", lambda: {WEB.id})
+    monkeypatch.setattr(containers, "_memory", containers._ContainerMemory())
+    active = Activity(("docker/web",))
+    assert holds.make_hold("container:web").observe_activity(None, 0.0) == active
+    assert holds.make_hold("container:web").observe_activity(active.active, 0.0) == active
+    assert holds.make_hold("container:web").is_evident()
+    assert ask_engines.call_count == 1
+    engine.return_value = [replace(WEB, name="old"), CACHE]
+    assert holds.find_held(["container:web"]) == {"container:web": Leftover("it still holds container:web")}
 
 
 @pytest.mark.usefixtures("engine")
