@@ -19,7 +19,7 @@ from typing import TypeVar, cast
 
 from msgspec.structs import replace
 
-from hacore.core.documents.resources import STORAGE_HOLDS
+from hacore.core.documents.hold_names import STORAGE_KINDS, AddressName, select_holds
 from hacore.core.evidence.observations import Observations, PendingStart, Report, Unknown
 from hacore.core.evidence.verdicts import (
     NO,
@@ -136,7 +136,7 @@ class Service:
         holds: Sequence[str] = ()
         with suppress(ServiceError):  # with an invalid configuration, the part does not run
             holds = driver.describe_uses(part.sid, part.config).holds
-        return isinstance(driver, Replicated) or any(name.startswith(("address:", *STORAGE_HOLDS)) for name in holds)
+        return isinstance(driver, Replicated) or bool(select_holds(holds, AddressName, *STORAGE_KINDS))
 
     def select(self, capability: Callable[..., D]) -> Iterator[tuple[D, Part]]:
         """Yield the parts whose drivers are instances of the class ``capability``."""
@@ -306,7 +306,7 @@ class Service:
         with as_service_error(part.sid):
             starters = driver.check_starters(part.sid, part.config)
         if driver.runs_commands and self.footprints.holds:
-            return Starters.join([starters, self.host.side_effects.check_starters(self.footprints.declared)])
+            return Starters.join([starters, self.footprints.check_starters()])
         return starters
 
     # ---------------------------------------------------------------------------------------------------- stopping
@@ -500,7 +500,7 @@ class Service:
         """Search for what would activate the storage of the parts, or what the service has declared, at a boot."""
         with as_service_error(self.sid):
             searches = [driver.check_boot_starters(part.sid, part.config) for driver, part in self.select(Inspectable)]
-        return Starters.join([*searches, self.host.side_effects.check_boot_starters(self.footprints.declared)])
+        return Starters.join([*searches, self.footprints.check_boot_starters()])
 
     def list_coupled_uses(self) -> set[str]:
         """Return what starts or stops with the parts on this node."""

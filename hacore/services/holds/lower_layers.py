@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from hacore.core.documents.hold_names import LuksName, VolumeGroupName
 from hacore.core.operations.driver import Starters
 from hacore.linux.file_access import read_attribute
 from hacore.services.holds.raid_array import check_arrays_below
@@ -21,9 +22,9 @@ def list_lower_devices(device: Path) -> list[Path]:
 def name_provider(device: Path) -> str:
     """Return the hold that has created this device in sysfs, such as ``vg:files``; "" if there is none."""
     if _is_luks(device):
-        return f"luks:{read_attribute(device / 'dm/name')}"
+        return str(LuksName(read_attribute(device / "dm/name")))
     volume = find_active_volume(f"/dev/{device.name}")
-    return f"vg:{volume.group}" if volume else ""
+    return str(VolumeGroupName(volume.group)) if volume else ""
 
 
 def find_volume(name: str) -> tuple[str, str] | None:
@@ -40,7 +41,7 @@ def check_layers_below(sid: str, name: str) -> Starters:
     The search ends at DRBD, because the devices below that belong to their node.
     """
     if volume := find_volume(name):
-        return VolumeGroup(*volume).check_boot_starters(sid)
+        return VolumeGroup(*volume).check_starters(sid)
     link = find_link(name)
     if read_number(link) and _is_luks(device := locate_in_sysfs(link)):
         return Starters.join(check_layers_below(sid, f"/dev/{lower.name}") for lower in list_lower_devices(device))
