@@ -1,6 +1,6 @@
-"""Count the lines on which "never twice" depends, and that the simulator does not run. `make lint` prints the count.
+"""Count the lines on which "never twice" depends. `make lint` prints the count.
 
-They are the modules that a node's programs import, without those that the simulator imports, and without those of
+They are the modules that a node's programs import, without those of :data:`PROPOSING` and
 :data:`NOT_NEEDED_FOR_SAFETY`. So a new module counts until it is listed there. Lines include comments and blank lines.
 Exits with 1 if a node uses a module of :data:`VERDICT_PACKAGES` that the simulator does not.
 
@@ -22,6 +22,17 @@ NODE_PACKAGES = ("hacore.node.runtime", "hacore.node.reporter", "hacore.services
 OPERATORS_PACKAGE = "hacore.admin"
 SIMULATOR = "hacore_lab.sim.faults.campaign"
 VERDICT_PACKAGES = ("hacore.core.evidence.", "hacore.core.operations.")
+
+PROPOSING = (
+    "core.daemons.*",
+    "core.manager.*",
+    "core.supervision.*",
+    "core.findings.*",
+    *(f"core.protocol.tables.{name}_table" for name in ("crm", "lrm", "service", "node", "gate", "worker", "part")),
+)
+"""Patterns of the modules below ``hacore`` whose mistakes the interlock refuses: see `make slips`."""
+TRUSTED_DAEMONS = ("takeover", "replica_runs", "assignments", "start_permissions")
+"""The exceptions. The interlock does not check takeovers, replicas, the settings of jobs, or units' permissions."""
 
 NOT_NEEDED_FOR_SAFETY = {
     "they record, report and monitor, and no safety property depends on their output": (
@@ -88,6 +99,12 @@ def is_needed_for_safety(module: str) -> bool:
     return not any(fnmatchcase(module, f"hacore.{pattern}") for pattern in patterns)
 
 
+def is_trusted(module: str) -> bool:
+    is_proposing = any(fnmatchcase(module, f"hacore.{pattern}") for pattern in PROPOSING)
+    is_excepted = module.removeprefix("hacore.core.daemons.") in TRUSTED_DAEMONS
+    return is_needed_for_safety(module) and (is_excepted or not is_proposing)
+
+
 def find_safety_modules(graph: grimp.ImportGraph) -> set[str]:
     """Return all modules of hacore, simulated or not, except for operators' tools and those not needed for safety."""
     tools = {OPERATORS_PACKAGE, *graph.find_descendants(OPERATORS_PACKAGE)}
@@ -119,9 +136,11 @@ def build_graph() -> grimp.ImportGraph:
 
 
 def main() -> None:
-    unsimulated = find_unsimulated(build_graph())
-    lines = count_lines(filter(is_needed_for_safety, unsimulated))
-    print(f'"Never twice" depends on {lines.total():,} lines that the simulator does not run:')
+    graph = build_graph()
+    unsimulated = find_unsimulated(graph)
+    lines = count_lines(filter(is_trusted, find_node_modules(graph)))
+    unseen = count_lines(filter(is_trusted, unsimulated)).total()
+    print(f'"Never twice" depends on {lines.total():,} lines, of which the simulator does not run {unseen:,}:')
     print("  " + ", ".join(f"{part} {count:,}" for part, count in lines.most_common()))
     if verdicts := sorted(module for module in unsimulated if module.startswith(VERDICT_PACKAGES)):
         sys.exit(f"{', '.join(verdicts)}: used by nodes, but not by the simulator; call its verdicts in hacore_lab/sim")

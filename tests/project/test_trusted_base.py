@@ -1,4 +1,4 @@
-"""The count of the lines that safety depends on, and that the simulator does not run."""
+"""The count of the lines that safety depends on."""
 
 from fnmatch import filter as select
 
@@ -34,6 +34,15 @@ def test_new_module_counts_until_the_simulator_imports_it(graph: grimp.ImportGra
     assert "hacore.linux.new" in filter(is_needed_for_safety, find_unsimulated(graph))
     graph.add_import(importer=SIMULATOR, imported="hacore.linux.new")
     assert "hacore.linux.new" not in find_unsimulated(graph)
+
+
+def test_only_proposing_modules_are_not_trusted(graph: grimp.ImportGraph) -> None:
+    modules = trusted_base.find_node_modules(graph)
+    assert [pattern for pattern in trusted_base.PROPOSING if not select(modules, f"hacore.{pattern}")] == []
+    assert {f"hacore.core.daemons.{name}" for name in trusted_base.TRUSTED_DAEMONS} == set(
+        filter(trusted_base.is_trusted, select(modules, "hacore.core.daemons.*"))
+    )
+    assert all(map(trusted_base.is_trusted, select(modules, "hacore.interlock.*")))
 
 
 def test_verdict_that_only_nodes_use_is_an_error(graph: grimp.ImportGraph, monkeypatch: pytest.MonkeyPatch) -> None:
