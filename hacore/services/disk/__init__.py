@@ -21,7 +21,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from hacore.core.documents.disk_names import split_disk
-from hacore.core.documents.disk_records import VOLUME_GROUP
+from hacore.core.documents.hold_names import MountName, PoolName, VolumeGroupName
 from hacore.core.evidence.observations import HeldResource, Observations, Report
 from hacore.core.operations.driver import (
     Config,
@@ -39,9 +39,10 @@ from hacore.services.disk.file_system import FileSystem
 from hacore.services.disk.layer import Layer
 from hacore.services.disk.logical_volume import LogicalVolume
 from hacore.services.disk.pool import PoolImport
-from hacore.services.disk_identity import FOREIGN_DISK, Disk, DiskUser, FileSystemDisk, PoolDisk, VolumeGroupDisk
+from hacore.services.disk_identity import FOREIGN_DISK, Disk, DiskUser, FileSystemDisk, make_pool_disk
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.holds import volume_group, zfs_pool
+from hacore.services.holds.mount import MountHold
 from hacore.services.service_processes import service_file
 from hacore.services.settings import Seconds, TypeSettings
 from hacore.services.stable_names import name_disk, name_path
@@ -89,15 +90,15 @@ class DiskDriver(DiskUser, Inspectable, Killable):
         joint_holds = []
         if pool := _POOL.fullmatch(device):
             exclusive.append(zfs_pool.name_use(pool[1]))
-            holds.append(f"pool:{pool[1]}")
+            holds.append(str(PoolName(pool[1])))
         elif volume := volume_group.parse_volume_path(device):
             group = volume_group.name_use(volume[0])
             exclusive += [group, f"{volume[1]} in {group}"]
-            holds.append(f"vg:{volume[0]}")
-            joint_holds.append(f"vg:{volume[0]}")
+            joint_holds.append(str(VolumeGroupName(volume[0])))
+            holds += joint_holds
         if directory:
             exclusive.append(name_disk(device))
-            holds.append(f"mount:{directory}")
+            holds.append(str(MountName(directory)))
         return Uses(exclusive, [sid, *exclusive, *holds], holds, joint_holds)
 
     @staticmethod
@@ -105,12 +106,13 @@ class DiskDriver(DiskUser, Inspectable, Killable):
         """Return one disk for each layer."""
         device, directory = _parse(sid, config)
         if _POOL.fullmatch(device):
-            return [PoolDisk(device)]
+            return [make_pool_disk(device)]
         disks: list[Disk] = []
         if volume := volume_group.parse_volume_path(device):
-            disks.append(VolumeGroupDisk(VOLUME_GROUP + volume[0]))
+            group = volume_group.VolumeGroup(*volume)
+            disks.append(Disk(group.name, group))
         if directory:
-            disks.append(FileSystemDisk(device, directory))
+            disks.append(FileSystemDisk(device, MountHold(device, directory), directory))
         return disks
 
     def check_containment(self, sid: str, config: Config) -> Containment:
@@ -132,7 +134,7 @@ class DiskDriver(DiskUser, Inspectable, Killable):
 
     def check_boot_starters(self, sid: str, config: Config) -> Starters:
         """Search fstab, mount units, udev's rules for volumes and arrays, and the cache file of ZFS."""
-        return self._list_layers(sid, config)[-1].hold.check_boot_starters(sid)  # a mount includes what is below it
+        return self._list_layers(sid, config)[-1].hold.check_starters(sid)  # a mount includes what is below it
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return whether the disk answers a read. If no layer is active, return what the kernel still has of them."""
