@@ -4,7 +4,7 @@ from hacore.core.protocol.properties import SERVICES_GUARDED
 from hacore.interlock.lease_table import CLOSE_ASKED, LEASE
 from hacore.interlock.owner_table import MINE, OWNER
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
-from tests.simulation.daemons.weakened_variants import EarlyCloseLrm, change_row
+from tests.simulation.daemons.weakened_variants import EarlyCloseLrm, change_row, with_table
 
 
 def test_refused_request_is_detected() -> None:
@@ -16,7 +16,7 @@ def test_refused_request_is_detected() -> None:
 
 def test_guarded_record_without_a_watchdog_is_detected() -> None:
     lease = change_row(LEASE, "lease.guarding.close", guard=CLOSE_ASKED)
-    cluster = SimulatedCluster(lrm=EarlyCloseLrm, tables={lease.name: lease})
+    cluster = SimulatedCluster(tables=with_table(lease) | {"lrm": EarlyCloseLrm.table})
     cluster.sim.checker.disabled_properties = frozenset({SERVICES_GUARDED})
     cluster.cut("n2")
     with violates("RunsWhereRecorded: ct:2 has a guarded owner record on n2"):
@@ -26,4 +26,4 @@ def test_guarded_record_without_a_watchdog_is_detected() -> None:
 def test_record_that_leaves_a_running_service_is_detected() -> None:
     owner = change_row(OWNER, "owner.guarded.release", guard=~MINE)
     with violates("RunsWhereRecorded: .* but its owner record is"):
-        SimulatedCluster(tables={owner.name: owner}).run(10)
+        SimulatedCluster(tables=with_table(owner)).run(10)
