@@ -97,7 +97,6 @@ def test_public_parts_remain() -> None:
         assert hide_document(key, value) == value
 
 
-@pytest.mark.xfail(reason="the document counts as unknown")
 def test_owner_records_remain_for_the_replay() -> None:
     value = {"awaited": ["a"], "services": {"proc:db": {"state": "guarded", "node": "a", "since": 7}}}
     assert hide_document(OWNERS, value) == value
