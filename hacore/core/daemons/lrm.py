@@ -248,8 +248,11 @@ class Lrm(Daemon):
         is_closing = self._is_closing()
         if self.public_state == "lost_agent_lock" and not is_closing:
             return  # the next write must be that of the lock
-        yield from self.end_searches.run(self.duties, self.services, self.now_s)
-        wishes = make_wishes(self.duties, self.services, is_closing=is_closing)
+        stopped = self.jobs.stops.stopped if self.is_shutting_down else set()
+        yield from self.end_searches.run(self.duties, self.services, self.now_s, stopped)
+        # A record that is frozen although its service has ended would wait for this node's return.
+        is_closing = is_closing and not self.end_searches.is_searching
+        wishes = make_wishes(self.duties, self.services, stopped, is_closing=is_closing)
         ownership = self.interlock.ownership
         is_confirmed = yield from ownership.follow(wishes)
         unowned = filterfalse(ownership.may_start, self.duties.wanted_services)
