@@ -29,6 +29,17 @@ UNDETECTED_MUTANTS = dict(
 )
 """Mutants that it does not find, each with the function that reproduces the failure, or the reason why none can."""
 SCENARIOS = vars(rare_interleavings) | vars(outage_scenarios)
+OUTSIDE_STARTS = frozenset(
+    {
+        "add_a_service_that_runs_elsewhere",
+        "configure_a_stopped_guest_on_its_unknown_holder",
+        "confirm_off_before_all_have_searched",
+        "move_a_guest_by_hand_to_a_lost_node",
+        "recover_a_guest_to_its_unknown_holder",
+        "start_a_relocated_guest_by_hand",
+    }
+)
+"""Scenarios in which something other than hacore starts an instance, which the interlock does not see."""
 MAX_RUNS = 30
 """The number of runs for each other mutant, with faults targeted at the mutated row."""
 MAX_MISSED = 9
@@ -192,7 +203,8 @@ def test_rare_interleaving_reveals_its_mutants(scenario: str) -> None:
     for name in [name for name, why in UNDETECTED_MUTANTS.items() if why == scenario]:
         with without_interlock(), pytest.raises(AssertionError):
             SCENARIOS[scenario](tables=mutate_tables(name))
-        if builtin_mutants()[name].table.name != "watchdog":  # the multiplexer is a part of the interlock
+        is_trusted_part = builtin_mutants()[name].table.name == "watchdog"
+        if not is_trusted_part and scenario not in OUTSIDE_STARTS:
             with protected_by_interlock():
                 SCENARIOS[scenario](tables=mutate_tables(name))
 
