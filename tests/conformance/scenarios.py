@@ -329,7 +329,8 @@ def answer_earlier_power_off(cluster: ComparedCluster) -> None:
     cluster.sim.cut("n1")
     cluster.await_event("power_off_asked")
     master = cluster.get_daemon(cluster.find_master(), "crm")
-    master.power_outcomes.append(PowerOutcome("n1", cluster.sim.store[LOCK].revision - 1, True, ""))
+    earlier = PowerOutcome("n1", cluster.sim.store[LOCK].revision - 1, True, number=-1)  # the open request is 0
+    master.power_outcomes.append(earlier)
     cluster.sim.wake(master)
     cluster.await_event("service_recovered")
 
