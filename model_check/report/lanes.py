@@ -24,10 +24,12 @@ DAEMONS = {
     "takeover": "takeover, node {n}",
     "watchdog": "multiplexer",
     "lease": "interlock, node {n}",
+    "lock": "lock, node {n}",
+    "owner": "owner record",
 }
 """By table, which is also the name of the model's field with the daemon's state."""
-DOCUMENTS = {"lock": "lock, node {n}", "owner": "owner record"}
-"""By table, if its state is that of a document, which any interlock may step."""
+DOCUMENT_TABLES = {"lock", "owner"}
+"""Their lanes stand for documents, which any interlock may step, and which no event interrupts."""
 
 RECEIVERS = {Scope.STORE: "store", Scope.DEVICE: "devices", Scope.SERVICE: "services"}
 """The lane that receives an effect, unless one of the next two names another."""
@@ -54,7 +56,7 @@ def assign_lanes(step: Step, binding: Mapping[str, int], tables: Mapping[str, Ta
     effect = tables[table].by_id[step.row].effect
     is_answer = "(done)" in step.name  # the multiplexer's model takes a second step when a call returns
     messages = {_find_receiver(table, effect, binding): effect.name} if effect and not is_answer else {}
-    return replace(step, lane=(DAEMONS | DOCUMENTS)[table].format_map(binding), messages=messages)
+    return replace(step, lane=DAEMONS[table].format_map(binding), messages=messages)
 
 
 def _find_receiver(table: str, effect: Action, binding: Mapping[str, int]) -> str:
@@ -71,7 +73,7 @@ def _find_interruptions(event: Step) -> dict[str, str]:
     messages = {}
     for place in event.changes:
         field, _, indices = place.removesuffix("]").partition("[")
-        if field in DAEMONS:
+        if field in DAEMONS and field not in DOCUMENT_TABLES:
             number = indices.partition(",")[0]
             messages[DAEMONS[field].format(n=number, m=number, p=number)] = label
     return messages
