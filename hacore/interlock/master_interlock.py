@@ -25,7 +25,7 @@ from hacore.interlock.lock_writes import LockRequest
 from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key, expiry_key
 from hacore.interlock.owner_table import OWNER
 from hacore.interlock.owners import read_owners
-from hacore.interlock.records import Knowledge, RecordChange, RecordPlanner
+from hacore.interlock.records import Knowledge, RecordChange, RecordPlanner, Wishes
 
 _LOCKS = agent_lock_key("")
 
@@ -33,6 +33,7 @@ _LOCKS = agent_lock_key("")
 class PowerEvidence(Struct, frozen=True):
     """The state of a node before its power-off. A node that boots writes its lock before it starts anything."""
 
+    node: str
     revision: int
     """That of its lock."""
     stays: Mapping[str, int]
@@ -116,17 +117,18 @@ class MasterInterlock:
         outcomes = yield from ask(CollectPowerOutcomes())
         for outcome in outcomes:
             evidence = self._unanswered.pop(outcome.number, None)
-            if evidence and outcome.off:
-                self._add_evidence(outcome.target, evidence)
+            if evidence and outcome.off and (evidence.node, evidence.revision) == (outcome.target, outcome.revision):
+                self._add_evidence(evidence)
         return outcomes
 
-    def _add_evidence(self, node: str, evidence: PowerEvidence) -> None:
+    def _add_evidence(self, evidence: PowerEvidence) -> None:
         """Keep what is still valid. A late outcome must not displace a newer one."""
+        node = evidence.node
         if evidence.revision != self._snapshot[agent_lock_key(node)].revision:
             return
         known = self._off[node].stays if self._is_off(node) else {}
         newer = {sid: since for sid, since in evidence.stays.items() if since > known.get(sid, 0)}
-        self._off[node] = PowerEvidence(evidence.revision, {**known, **newer})
+        self._off[node] = PowerEvidence(node, evidence.revision, {**known, **newer})
 
     def accept_confirmation(self, node: str) -> None:
         """Treat the node as off, if an operator or a takeover has confirmed that at this revision of its lock."""
@@ -136,12 +138,12 @@ class MasterInterlock:
             case {"queue": list(queue)} if any(_split_command(command) == words for command in queue):
                 queued = self._snapshot[COMMANDS].revision
                 earlier = {sid: since for sid, since in evidence.stays.items() if since <= queued}
-                self._add_evidence(node, PowerEvidence(evidence.revision, earlier))
+                self._add_evidence(PowerEvidence(node, evidence.revision, earlier))
 
     def _describe_node(self, node: str) -> PowerEvidence:
         own = read_owners(self._snapshot).select(node)
         revision = self._snapshot[agent_lock_key(node)].revision
-        return PowerEvidence(revision, {sid: record.since for sid, record in own.items()})
+        return PowerEvidence(node, revision, {sid: record.since for sid, record in own.items()})
 
     def _is_off(self, node: str) -> bool:
         return node in self._off and self._off[node].revision == self._snapshot[agent_lock_key(node)].revision
@@ -157,11 +159,13 @@ class MasterInterlock:
         answer = yield from ask(Transact({**checks, key: self._snapshot[key].revision}, {key: lock.to_document()}))
         return isinstance(answer, Committed)
 
-    def write(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> RequestGenerator[bool]:
+    def write(
+        self, checks: Mapping[str, int], writes: Mapping[str, JSON], starts: Mapping[str, str] = {}
+    ) -> RequestGenerator[bool]:
         """Write a master's decision together with the records. Returns whether the store has confirmed that.
 
         So a new service has its record before the master can give it another node, and the records of a fenced node are
-        free before the master can free its lock.
+        free before the master can free its lock. ``starts`` has the node of each service whose start it requests.
         """
         checks = dict(checks)
         writes = {key: value for key, value in writes.items() if key != OWNERS}
@@ -173,7 +177,9 @@ class MasterInterlock:
             checks[key] = self._snapshot[key].revision
         if RESOURCES in writes:
             checks[RESOURCES] = self._snapshot[RESOURCES].revision
-        if change := self.find_record_change():
+        is_placing = starts and records.has_records(self._snapshot)
+        change = self._plan_records(Wishes(place=starts)) if is_placing else self.find_record_change()
+        if change:
             checks |= change.checks
             writes |= change.to_writes()
         return isinstance((yield from ask(Transact(checks, writes))), Committed)
@@ -192,20 +198,23 @@ class MasterInterlock:
         snapshot = self._snapshot
         if not records.has_records(snapshot):
             return None
-        off = {node: evidence for node, evidence in self._off.items() if self._is_off(node)}
         locks = {key: document for key, document in snapshot.documents.items() if key.startswith(_LOCKS)}
         fenced = {key: lock.revision for key, lock in locks.items() if Lock.from_document(lock).owner == FENCING_OWNER}
-        inputs = off, fenced, [snapshot[key].revision for key in (OWNERS, RESOURCES, MEMBERS)]
+        inputs = self._select_off(), fenced, [snapshot[key].revision for key in (OWNERS, RESOURCES, MEMBERS)]
         # A change also rests on the locks of nodes that keep renewing them, so only its absence is remembered.
         if inputs != self._plan[0] or self._plan[1]:
-            self._plan = inputs, self._plan_records(off)
+            self._plan = inputs, self._plan_records(Wishes())
         return self._plan[1]
 
-    def _plan_records(self, off: Mapping[str, PowerEvidence]) -> RecordChange | None:
+    def _select_off(self) -> dict[str, PowerEvidence]:
+        return {node: evidence for node, evidence in self._off.items() if self._is_off(node)}
+
+    def _plan_records(self, wishes: Wishes) -> RecordChange | None:
+        off = self._select_off()
         owners = read_owners(self._snapshot)
         homes = records.read_homes(self._snapshot)
         stays = {sid: off[node].stays.get(sid, 0) for node in off for sid in owners.select(node)}
-        planner = RecordPlanner(self._snapshot, owners, homes, Knowledge(off=stays))
+        planner = RecordPlanner(self._snapshot, owners, homes, Knowledge(off=stays), wishes)
         change = planner.plan(self._owner_table, {*owners.services, *(homes or ())})
         return change if change.owners != owners else None
 

@@ -50,9 +50,11 @@ STAYED_HERE = local_fact(
 RUN_WANTED = local_fact("RUN_WANTED", "The LRM wants to run the service.")
 MOVE_WANTED = local_fact("MOVE_WANTED", "The LRM wants to move the running service to another node.")
 CLOSE_WANTED = local_fact("CLOSE_WANTED", "The LRM wants to close the watchdog, and to leave its services running.")
+PLACE_WANTED = local_fact("PLACE_WANTED", "This is the interlock of a master, which requests the start on some node.")
 
 RESERVE = local_action("RESERVE", "The record names the node of the service's configuration.")
 TAKE_RECORD = local_action("TAKE_RECORD", "The record names this node, and no target.")
+PLACE = local_action("PLACE", "The record names the node that the master wants.")
 OFFER = local_action("OFFER", "The record names the target that the LRM wants.")
 WITHDRAW_OFFER = local_action("WITHDRAW_OFFER", "The record names no target.")
 PASS_TO_TARGET = local_action("PASS_TO_TARGET", "The target becomes the record's node.")
@@ -85,6 +87,7 @@ OWNER = Table(
         state_row("owner.absent.stay", ALWAYS, "absent"),
         state_row("owner.free.forget", UNMANAGED, "absent"),
         state_row("owner.free.take", GUARDING & RUN_WANTED, "guarded", TAKE_RECORD),
+        state_row("owner.free.place", PLACE_WANTED, "guarded", PLACE, why="then its start waits for no further write"),
         state_row("owner.free.stay", ALWAYS, "free"),
         state_row(
             "owner.guarded.withdraw",

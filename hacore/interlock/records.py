@@ -52,14 +52,16 @@ def read_homes(snapshot: Snapshot) -> dict[str, str] | None:
 
 
 class Wishes(Immutable):
-    """What an LRM wants. Any wish is safe."""
+    """What a daemon wants. Any wish is safe."""
 
     run: frozenset[str] = frozenset()
-    """The services that should run on its node."""
+    """The services that should run on the LRM's node."""
     move: Mapping[str, str] = {}
     """The target of each service that should move away while it runs."""
     is_closing: bool = False
-    """Whether it is about to close the watchdog."""
+    """Whether the LRM is about to close the watchdog."""
+    place: Mapping[str, str] = {}
+    """The node of each service whose start the master is about to request."""
 
 
 class Knowledge(Immutable):
@@ -151,6 +153,11 @@ class _Case(Struct):
             return not (homes and homes.get(self.sid))
         return homes is not None and self.sid not in homes
 
+    def is_place_wanted(self) -> bool:
+        """A record would not stay on a node that is still fenced."""
+        node = self.planner.wishes.place.get(self.sid)
+        return bool(node and not self.planner.has_lock_owner(node, FENCING_OWNER))
+
     def is_among(self, evidence: Mapping[str, int]) -> bool:
         return evidence.get(self.sid) == self.record.since != 0
 
@@ -179,11 +186,13 @@ _EVALUATORS: dict[Fact, Callable[[_Case], object]] = {
     protocol.STAYED_HERE: lambda case: case.is_among(case.planner.knowledge.stayed),
     protocol.RUN_WANTED: lambda case: case.sid in case.planner.wishes.run,
     protocol.MOVE_WANTED: lambda case: case.planner.wishes.move.get(case.sid) not in {None, "", case.record.node},
+    protocol.PLACE_WANTED: _Case.is_place_wanted,
     protocol.CLOSE_WANTED: lambda case: case.planner.wishes.is_closing,
 }
 _ACTIONS: dict[Action, Callable[[_Case], None]] = {
     protocol.RESERVE: lambda case: case.assign((case.planner.homes or {})[case.sid]),
     protocol.TAKE_RECORD: lambda case: case.assign(case.planner.knowledge.node),
+    protocol.PLACE: lambda case: case.assign(case.planner.wishes.place[case.sid]),
     protocol.PASS_TO_TARGET: lambda case: case.assign(case.record.target),
     protocol.OFFER: lambda case: case.set_target(case.planner.wishes.move[case.sid]),
     protocol.WITHDRAW_OFFER: lambda case: case.set_target(""),

@@ -410,7 +410,7 @@ class Crm(Daemon):
         for node in self.chosen.confirmed_off:
             self.interlock.accept_confirmation(node)
         checks = self.expected_revisions()
-        self.granted = checks is not None and (yield from self.interlock.write(checks, writes))
+        self.granted = checks is not None and (yield from self.interlock.write(checks, writes, self.chosen.starts))
         self._has_lost_write = not self.granted
         if self.granted:
             for node in self.chosen.confirmed_off:  # as after a power-off, its lock need not expire

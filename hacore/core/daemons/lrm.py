@@ -235,7 +235,7 @@ class Lrm(Daemon):
         else:
             self._follow_documents(valid)
         self._record_outcomes()
-        if self.quorate:
+        if self.quorate and not (self._holds_lock() and self._is_round_late()):  # such a round takes no further step
             yield from self._follow_owners()
         if not self.job_facts.isdisjoint(facts):
             self.jobs.select_jobs(self.duties, self.now_s, self.round_start_s)

@@ -66,6 +66,8 @@ class Decision(Struct, frozen=True):
     """A node to power off now; "" if there is none, or if there are documents to write first."""
     row_decisions: tuple[RowDecision, ...] = ()
     """The rows that changed records, nodes and the disarm request."""
+    starts: Mapping[str, str] = {}
+    """The node of each service that it newly requests to run there."""
     confirmed_off: frozenset[str] = frozenset()
     """Nodes that an operator has just confirmed to be off. ``basis`` has the revisions of their locks."""
     holders: frozenset[str] = frozenset()
@@ -304,6 +306,12 @@ def _is_changed(key: str, stored: JSON, value: JSON) -> bool:
     return bool(value != stored and keep_unread_parts(key, stored, stored, value) != stored)
 
 
+def _find_starts(old: Mapping[str, ServiceRecord], new: Mapping[str, ServiceRecord]) -> dict[str, str]:
+    """Return :attr:`Decision.starts`."""
+    started = {sid: record for sid, record in new.items() if record.state == "started" and sid in old}
+    return {sid: record.node for sid, record in started.items() if record.request_id != old[sid].request_id}
+
+
 def _build_decision(round_state: RoundState) -> Decision:
     snapshot = round_state.snapshot
     (old_records, old_resources) = round_state.original
@@ -332,5 +340,6 @@ def _build_decision(round_state: RoundState) -> Decision:
         row_decisions=tuple(round_state.row_decisions),
         power_ons=round_state.power_ons,
         holders=frozenset(round_state.holders),
+        starts=_find_starts(old_records, round_state.records),
         confirmed_off=frozenset(round_state.powered_off - round_state.observations.powered_off),
     )

@@ -85,6 +85,7 @@ def _list_facts(c: Interlock) -> dict[Fact, Truth]:
         owner_table.ENDED_HERE: unknown_if(is_mine & c.ended[n] & ~draft.is_new),
         owner_table.STAYED_HERE: unknown_if(has_stayed),
         owner_table.RUN_WANTED: UNKNOWN,
+        owner_table.PLACE_WANTED: unknown_if(c.writer.is_none()),
         owner_table.MOVE_WANTED: unknown_if(c.has(Event.MOVE, n)),
         owner_table.CLOSE_WANTED: unknown_if(c.has(Event.FREEZE, n)),
     }
@@ -122,6 +123,7 @@ def _withdraw(c: Interlock) -> None:
 CHANGES: dict[Action, ActionBody] = {
     owner_table.RESERVE: _reserve,
     owner_table.TAKE_RECORD: _take,
+    owner_table.PLACE: _bring_to,
     owner_table.PASS_TO_TARGET: _pass_to_target,
     owner_table.OFFER: _offer,
     owner_table.WITHDRAW_OFFER: _withdraw,
