@@ -443,7 +443,8 @@ _OWNER = (
     Modelled(
         "The interlock's model has the record, its late writes, the evidence, the permits, and any wishes of an LRM.",
         """UNMANAGED MINE MOVING OWNER_FENCED GUARDING OWNER_OFF ENDED_HERE STAYED_HERE RUN_WANTED MOVE_WANTED
-        CLOSE_WANTED PLACE_WANTED RESERVE TAKE_RECORD PLACE OFFER WITHDRAW_OFFER PASS_TO_TARGET ALLOW_START ALLOW_MOVE""",
+        CLOSE_WANTED PLACE_WANTED RESERVE TAKE_RECORD PLACE OFFER WITHDRAW_OFFER PASS_TO_TARGET ALLOW_START
+        ALLOW_MOVE""",
     ),
     Safeguard(
         "Facts and actions",

@@ -63,6 +63,8 @@ class Ownership:
         """The services whose records are guarded here, or may become so."""
         self._stays: dict[str, Stay] = {}
         self._last_number = _INHERITED
+        self.has_written = False
+        """Whether the last call of :meth:`follow` has sent a transaction."""
 
     # ------------------------------------------------------------------------------------------------- what holds
 
@@ -150,6 +152,7 @@ class Ownership:
 
     def follow(self, wishes: Wishes) -> RequestGenerator[bool]:
         """Change the records as far as the table allows. Returns whether the store has confirmed the result."""
+        self.has_written = False
         for attempt in range(MAX_ATTEMPTS):
             if attempt and isinstance((yield from self.read((), is_guarding=self._was_guarding)), Unavailable):
                 break
@@ -186,6 +189,7 @@ class Ownership:
         return Knowledge(self._node, self._was_guarding, ended, stayed)
 
     def _write(self, snapshot: Snapshot, change: RecordChange) -> RequestGenerator[Committed | Conflict | Unavailable]:
+        self.has_written = True
         was_current = self._is_current
         guarded = self._guarded
         self._is_current = False

@@ -255,6 +255,9 @@ class Lrm(Daemon):
         wishes = make_wishes(self.duties, self.services, stopped, is_closing=is_closing)
         ownership = self.interlock.ownership
         is_confirmed = yield from ownership.follow(wishes)
+        if ownership.has_written:  # with a slow store, the next renewal must come before a further step
+            self.now_s = yield from ask(Clock())
+            self._record_work()
         unowned = filterfalse(ownership.may_start, self.duties.wanted_services)
         self.jobs.other_owners = {sid: ownership.find_other_owner(sid) for sid in unowned}
         if not is_confirmed and (self._holds_lock() or self.is_shutting_down):
