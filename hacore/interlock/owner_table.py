@@ -14,7 +14,8 @@ records, on the configuration, and on each lock that is evidence or is the node'
 1. A start needs a *permit*. A node gives permits only for guarded records that name it, and only while the store has
    confirmed that view since the node began to guard. So a restart in place needs no store.
 2. A record leaves its node in three ways. The node has verified the end of the service, its holds and its writes. Or
-   the node is fenced, and the record is guarded. Or the node was off after the record had come to it.
+   the node is fenced, and the record is guarded. Or the node was off after the record had come to it. It is then
+   *free*, until a node takes it, or the master places it on the node where it requests the start.
 3. A *frozen* service may run without the watchdog: it is new, has arrived by a live move, or its LRM is being updated.
    So the fencing of its node proves nothing.
 4. A service without a record counts as frozen on the node that its configuration names. That holds for a service that

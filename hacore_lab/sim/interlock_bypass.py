@@ -116,7 +116,9 @@ class _PermissiveMasterInterlock(MasterInterlock):
     def fence(self, node: str, checks: Mapping[str, int]) -> RequestGenerator[bool]:
         return _check_only(checks, super().fence(node, checks))
 
-    def write(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> RequestGenerator[bool]:
+    def write(
+        self, checks: Mapping[str, int], writes: Mapping[str, JSON], starts: Mapping[str, str] = {}
+    ) -> RequestGenerator[bool]:
         return _check_only(checks, super().write(checks, writes))
 
     def find_record_change(self) -> None:

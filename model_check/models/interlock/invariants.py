@@ -193,12 +193,12 @@ def _is_guarded(c: Interlock, version: Version, n: Expr) -> Expr:
 
 
 def _follows_stored(c: Interlock, version: Version, n: Expr) -> Expr:
-    """Return that only its own node guards a record, and that others take it away only on evidence."""
+    """Return that others guard a record only as they place it anew, and take it away only on evidence."""
     record = version.record
     is_same = (record.state == c.owner) & (record.home == c.home) & (record.target == c.target) & ~record.is_new
     is_ended = version.has_evidence(n) & ((c.lock_state[n] == "fencing") | c.owner_off)
     keeps_guarded = implies(c.stored.is_guarded_on(n), is_same | is_ended)
-    return implies(version.writer != n, keeps_guarded & implies(record.is_guarded_on(n), is_same))
+    return implies(version.writer != n, keeps_guarded & implies(record.is_guarded_on(n), is_same | record.is_new))
 
 
 def _keeps_stamp(c: Interlock, version: Version, n: Expr) -> Expr:
