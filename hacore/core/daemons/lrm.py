@@ -235,13 +235,17 @@ class Lrm(Daemon):
         else:
             self._follow_documents(valid)
         self._record_outcomes()
-        if self.quorate and not (self._holds_lock() and self._is_round_late()):  # such a round takes no further step
+        if self.quorate and not self._is_renewal_next():
             yield from self._follow_owners()
         if not self.job_facts.isdisjoint(facts):
             self.jobs.select_jobs(self.duties, self.now_s, self.round_start_s)
             yield from self._trace_gate()
         if self._is_at_work() or self.duties.records:
             self.last_busy_s = self.now_s
+
+    def _is_renewal_next(self) -> bool:
+        """Whether the LRM takes no step before it renews its lock, which no other write may delay."""
+        return self._holds_lock() and (self.state == self.public_state or self._is_round_late())
 
     def _follow_owners(self) -> RequestGenerator[None]:
         """Have the interlock take, free and freeze the owner records, before any job or report that depends on them."""
