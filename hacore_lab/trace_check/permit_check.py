@@ -32,10 +32,10 @@ class _PermitChecker(LineChecker):
     """Whether the store has confirmed a write of the records, or that line may have been lost."""
     has_records: bool = False
     """Whether the last read has shown owner records, or a format that has them."""
-    writes: list[Line] = []
-    """The last confirmed write of the records, and the later ones without an answer."""
-    read: tuple[JSON, Line] | None = None
-    """The records as read since that write, if they count."""
+    known: list[tuple[JSON, Line]] = []
+    """The records as last read or written. Until they count, also as last written: other nodes may overrule them."""
+    unanswered: list[Line] = []
+    """The writes of the records that have got no answer, since the last confirmed one."""
 
     def follow(self, line: Line) -> None:
         if line.read_revision >= 0:
@@ -50,15 +50,16 @@ class _PermitChecker(LineChecker):
         owners = documents.get(OWNERS, {}).get("value")
         self.has_records = owners is not None or is_excluded(documents.get(FORMAT_KEY, {}).get("value"))
         is_counting = isinstance(owners, dict) and owners.get("awaited") == []
-        self.read = (owners, line) if is_counting else None
+        written = [view for view in self.known if view[1].commit_revision and not is_counting]
+        self.known = [*written, (owners, line)]
 
     def _record_write(self, line: Line) -> None:
         if line.commit_revision:
             self.may_be_confirmed = True
-            self.writes = [line]
-            self.read = None
+            self.known = [(line.writes[OWNERS], line)]
+            self.unanswered = []
         elif line.answer("Conflict") is None:
-            self.writes.append(line)
+            self.unanswered.append(line)
 
     def _check_permit(self, sid: str, permit: Mapping[str, Any]) -> None:
         if permit.get("may_start"):
@@ -71,13 +72,12 @@ class _PermitChecker(LineChecker):
         if not self.may_be_confirmed:
             self.report(PERMIT_NEEDS_RECORD, f"{text}, but the store has confirmed no write of the owner records")
             return
-        views = [(line.writes[OWNERS], line) for line in self.writes]
-        if self.read:
-            views.append(self.read)
-        for owners, shown in views:
-            if not _is_guarded(owners, sid, self.line.node, target):
-                self.report(PERMIT_NEEDS_RECORD, f"{text}, but its owner record does not allow that", shown)
-                return
+        node = self.line.node
+        against = [line for line in self.unanswered if not _is_guarded(line.writes[OWNERS], sid, node, target)]
+        if not any(_is_guarded(owners, sid, node, target) for owners, _ in self.known):
+            against += [line for _, line in self.known]
+        if against:
+            self.report(PERMIT_NEEDS_RECORD, f"{text}, but its owner record does not allow that", against[0])
 
 
 def _is_guarded(owners: JSON, sid: str, node: str, target: str) -> bool:
