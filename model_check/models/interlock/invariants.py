@@ -198,7 +198,8 @@ def _follows_stored(c: Interlock, version: Version, n: Expr) -> Expr:
     is_same = (record.state == c.owner) & (record.home == c.home) & (record.target == c.target) & ~record.is_new
     is_ended = version.has_evidence(n) & ((c.lock_state[n] == "fencing") | c.owner_off)
     keeps_guarded = implies(c.stored.is_guarded_on(n), is_same | is_ended)
-    return implies(version.writer != n, keeps_guarded & implies(record.is_guarded_on(n), is_same | record.is_new))
+    is_placed = record.is_new & ~is_in_use(c, n)
+    return implies(version.writer != n, keeps_guarded & implies(record.is_guarded_on(n), is_same | is_placed))
 
 
 def _keeps_stamp(c: Interlock, version: Version, n: Expr) -> Expr:
