@@ -235,8 +235,11 @@ def list_record_writes(lines: Lines) -> Lines:
 
 
 def change_written_records(lines: Lines, **fields: str) -> None:
-    for line in list_record_writes(lines):
-        for owner_record in line["writes"][OWNERS]["services"].values():
+    """Change the records that the LRM writes, and those that it then reads."""
+    reads = [line for line in lines if line.get("request") == "Read" and "Snapshot" in line["answer"]]
+    read = [line["answer"]["Snapshot"]["documents"].get(OWNERS, {}).get("value") for line in reads]
+    for owners in filter(None, (*read, *(line["writes"][OWNERS] for line in list_record_writes(lines)))):
+        for owner_record in owners["services"].values():
             owner_record.update(fields)
 
 

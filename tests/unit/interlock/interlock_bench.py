@@ -187,10 +187,10 @@ class MasterBench(SiteHost):
             self.now_s = at_s
         return self.serve(self.interlock.read())
 
-    def write(self, writes=None):
+    def write(self, writes=None, starts=None):
         """Read, and write a decision. Returns whether the store has confirmed that."""
         self.read()
-        return self.serve(self.interlock.write({}, writes or {}))
+        return self.serve(self.interlock.write({}, writes or {}, starts or {}))
 
     def fence(self, node, at_s=None):
         self.read(at_s)

@@ -111,6 +111,35 @@ def test_expiry_is_reported_only_to_a_master_that_is_not_listed(site, master):
     assert master.interlock.report_expiries(["a"], "c") == {}
 
 
+# ----------------------------------------------------------------------------------------------------------- placing
+
+
+def test_record_of_a_fenced_node_goes_to_the_node_of_the_start(site, a, master):
+    a.run()
+    master.fence_after_expiry(a.name)
+    assert master.write(starts={WEB: "b"})
+    assert site.describe() == "guarded b"
+
+
+def test_record_is_not_placed_on_a_fenced_node(site, a, master):
+    a.run()
+    master.fence_after_expiry(a.name)
+    assert master.write(starts={WEB: a.name})
+    assert site.describe() == "free"
+
+
+def test_request_to_start_takes_no_record_from_its_node(site, a, master):
+    a.run()
+    assert master.write(starts={WEB: "b"})
+    assert site.describe() == "guarded a"
+
+
+def test_request_to_start_takes_no_frozen_record_from_a_fenced_node(site, frozen, master):
+    master.fence_after_expiry(frozen.name)
+    assert master.write(starts={WEB: "b"})
+    assert site.describe() == "frozen a"
+
+
 # -------------------------------------------------------------------------------------------------------- power-offs
 
 
