@@ -145,7 +145,8 @@ class SimulatedCluster(Operator):
     def wait_until(self, within_s: float, condition: Callable[[], Any]) -> float:
         """Run until the condition holds, which must happen in time. Returns the time it took."""
         begin_s = self.sim.now
-        assert self.sim.run(within_s, condition), self.sim.format_log()
+        # The simulator asks only after an event, and there is none while all nodes are off.
+        assert self.sim.run(within_s, condition) or condition(), self.sim.format_log()
         return self.sim.now - begin_s
 
     def wait_for_running(self, *sids: str, within_s: float = 30) -> float:
