@@ -68,6 +68,12 @@ def run_each_operation() -> None:
     def settle() -> None:
         sim.run(sim.timing.search_s + sim.timing.monitor_s)
 
+    cluster.disarm("freeze")
+    cluster.stop_by_hand("guest:3", "n3")
+    services.owners["guest:3"] = "n2"
+    cluster.give_command("arm-ha")
+    cluster.wait_for_start("guest:3", "n2")
+    cluster.move("guest:3", "n3")
     sim.nodes["n1"].side_effects.upcoming.append("mount:/backup")
     cluster.configure("ct:4", Resource("n1", health=QUICK_CHECK))
     services.containers["ct:5"] = "container:app"
