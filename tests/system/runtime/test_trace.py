@@ -159,7 +159,7 @@ def test_hidden_fields_are_not_written(path: Path) -> None:
         trace.write_request(request, None)
     (line,) = read_lines(path)
     about = {"t": line["t"], "node": "node1", "daemon": "crm", "answer": None}
-    assert line == {**about, "request": "PowerOff", "target": "node2", "revision": 7, "until_s": 12.5}
+    assert line == {**about, "request": "PowerOff", "target": "node2", "revision": 7, "until_s": 12.5, "number": 0}
     assert "s3cret" not in repr(request)
 
 
