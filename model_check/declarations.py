@@ -226,6 +226,7 @@ _NODE = (
         "A service may be placed on any node, because an LRM starts it only while it holds its lock.",
         "ONLINE MEMBER ABSENCE_TIMEOUT",
     ),
+    Irrelevant("A mark only makes the node give up its lock, so any node may get one.", "BLOCKS_START"),
 )
 
 _DISARM = (

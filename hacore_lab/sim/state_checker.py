@@ -210,15 +210,18 @@ class SafetyChecker:
 
     def on_watchdog_closed(self, node: Node) -> None:
         """Observe that the node's watchdog is closed."""
-        self.check_guarded()
+        self._check_node_guarded(node)
         self._check_owner_records()
 
     def check_guarded(self) -> None:
         for node in self.nodes.values():
-            if node.running and not node.armed:
-                for sid in self.find_guarded_services(node):
-                    state = self.read_records()[sid]["state"]
-                    self.fail(SERVICES_GUARDED, f"{sid} ({state}) runs on {node.name}, which is not guarded")
+            self._check_node_guarded(node)
+
+    def _check_node_guarded(self, node: Node) -> None:
+        if node.running and not node.armed:
+            for sid in self.find_guarded_services(node):
+                state = self.read_records()[sid]["state"]
+                self.fail(SERVICES_GUARDED, f"{sid} ({state}) runs on {node.name}, which is not guarded")
 
     def on_commit(self, process: SimProcess | None, writes: Mapping[str, JSON], lock: JSON, token: Lock | None) -> None:
         for key, value in writes.items():

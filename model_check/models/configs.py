@@ -28,6 +28,7 @@ EVENTS = {
     "crm_dies": "a CRM's process is killed and started again",
     "crm_exits": "a CRM exits for a restart or a shutdown, or first stays for other nodes; crm_dies starts it again",
     "leaving": "nodes are removed from the cluster's members, and added again",
+    "record_stays": "a lost node is marked, because it has the owner record of a service that should run elsewhere",
     "watchdog_refuses": "the watchdog multiplexer refuses a request for any reason",
     "suspect": "a master presumes a node lost, rightly or not",
     "already_running": "a newly configured service is already running",
@@ -554,6 +555,12 @@ DEFAULT_CONFIGS = (
             *("node.unknown.gone", "node.gone.fence", "node.gone.online", "node.gone.forget"),
             *(f"crm.{state}.{way}" for state in ("wait", "standby", "master") for way in ("quit", "depart")),
         ),
+    ),
+    one_node_config(
+        "record stays",
+        "One node, which is presumed lost, is fenced although no service of it waits for that.",
+        "record_stays suspect time_passes",
+        new_rows=("node.unknown.free_record",),
     ),
     ModelConfig(
         "steadier",

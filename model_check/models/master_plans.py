@@ -111,6 +111,7 @@ def _node_facts(c: Cluster, n: Expr) -> dict[Fact, Truth]:
         node_table.LRM_LEAVING: c.mode[n].isin("shutdown", "restart"),
         MAINTENANCE_REQUESTED: c.maintenance_requested[n],
         node_table.SERVICES_IN_FENCE: service_in_fence(c, n),
+        node_table.BLOCKS_START: unknown_if(c.has("record_stays")),
         FENCED: c.lock[n] == "fencing",
     }
 

@@ -86,7 +86,7 @@ OPEN_FACTS = {
         lrm.ROUND_LATE lrm.KILL_DUE lrm.RESUME_DUE crm.LOCK_EXPIRED crm.RETIRE_DUE crm.DEPARTURE_PENDING
         worker.CRASH_LOOPING worker.RETRIES_LEFT worker.TARGET_OVERDUE service.NODE_LOST service.NODE_ONLINE
         service.NODE_OVERDUE service.MOVE_PAUSED node.ONLINE node.ABSENCE_TIMEOUT worker.START_TIMED_OUT
-        part.MONITOR_FAILING""",
+        part.MONITOR_FAILING node.BLOCKS_START""",
     "A CRM may always stand for election, or agree to a lease, or not.": """
         crm.ELIGIBLE crm.REQUESTER_MARKED crm.REQUESTER_ISOLATED""",
     "Operators may change settings and give commands at any time.": """

@@ -27,6 +27,7 @@ from hacore.core.protocol.heartbeats import has_departed, heartbeat_key, is_swit
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.interlock.expiry import ChangeTracker
 from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
+from hacore.interlock.owners import read_owners
 
 ABSENCE_TIMEOUT_S = 3600.0
 """A node that has left the cluster is forgotten when its heartbeat has not changed for this long."""
@@ -137,6 +138,7 @@ class NodeWatch:
         remembered = (select_faults(failures) | of_services) - timer.find_elapsed(lambda _: FAULT_MEMORY_S, now_s)
         suspects = {NodeFailure(fault.node, "") for fault in remembered if fault.sid in RECURRING_FAULTS}
         suspects |= of_services - timer.find_elapsed(find_retry_wait_s, now_s)
+        lost = silent | switched_off | found_off
         return NodeObservations(
             online=online,
             old_heartbeats=self._old_heartbeats,
@@ -146,7 +148,8 @@ class NodeWatch:
             overcome_failures=timer.find_elapsed(timing.failback_wait_s, now_s) - suspects,
             forgotten_failures=timer.find_elapsed(lambda _: timing.failure_memory_s, now_s) - suspects - remembered,
             due_retries=self._observe_retries(status, now_s),
-            lost=silent | switched_off | found_off,
+            lost=lost,
+            lost_owners=_find_guarded(snapshot, lost - online),
             overdue=frozenset(node for node in nodes if silent_s[node] >= max(timing.reboot_s, timing.offline_delay_s)),
             gone_long=frozenset(node for node in nodes if silent_s[node] >= ABSENCE_TIMEOUT_S),
             expired=frozenset(filter(has_expired, nodes)),
@@ -188,3 +191,9 @@ class NodeWatch:
             keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, lost)]
             waits_s += [self.find_remaining_s(snapshot, key, now_s) for key in keys]
         return [now_s + wait_s + EXPIRY_DELAY_S for wait_s in waits_s if wait_s > 0]
+
+
+def _find_guarded(snapshot: Snapshot, nodes: frozenset[str]) -> dict[str, str]:
+    """Return the node of each owner record that is guarded on one of these."""
+    records = read_owners(snapshot).services if nodes else {}
+    return {sid: record.node for sid, record in records.items() if record.state == "guarded" and record.node in nodes}

@@ -30,6 +30,7 @@ FACTS: dict[Fact, Callable[[NodeStep], bool]] = {
     table.LRM_LEAVING: lambda case: case.round_state.lrm(case.node).mode in {"shutdown", "restart"},
     MAINTENANCE_REQUESTED: lambda case: case.node in case.round_state.status.maintenance,
     table.SERVICES_IN_FENCE: lambda case: case.node in case.nodes_to_fence,
+    table.BLOCKS_START: lambda case: case.node in _find_blocking_nodes(case.round_state),
     FENCED: lambda case: case.node in case.round_state.fenced,
 }
 
@@ -50,6 +51,15 @@ def _nodes_to_fence(round_state: RoundState) -> list[str]:
         if record.state == "fence" and sid in round_state.resources
     )
     return list(dict.fromkeys(node for _, node in waiting))
+
+
+def _find_blocking_nodes(round_state: RoundState) -> set[str]:
+    """The lost nodes whose owner records keep services from starting elsewhere."""
+    return {
+        node
+        for sid, node in round_state.observations.lost_owners.items()
+        if (record := round_state.records.get(sid)) and record.state == "started" and record.node != node
+    }
 
 
 def step_all(round_state: RoundState) -> None:

@@ -67,8 +67,10 @@ class NodeObservations(Struct, frozen=True):
     """Nodes that have shut down in order. They are not online."""
     lost: frozenset[str] = frozenset()
     """Nodes whose heartbeat has not changed for at least ``offline_delay_s``, or whose devices report them off."""
+    lost_owners: dict[str, str] = {}
+    """The node of each guarded owner record, if that node is lost."""
     overdue: frozenset[str] = frozenset()
-    """Those of them whose heartbeat has not changed for at least ``reboot_s``."""
+    """The lost nodes whose heartbeat has not changed for at least ``reboot_s``."""
     gone_long: frozenset[str] = frozenset()
     """Nodes whose heartbeat has not changed for an hour."""
     expired: frozenset[str] = frozenset()

@@ -13,6 +13,7 @@ from hacore.core.protocol.power_requests import PowerOff
 from hacore.core.protocol.properties import RUNS_WHERE_RECORDED
 from hacore.core.protocol.tables import crm_table
 from hacore_lab.sim import node_links
+from hacore_lab.sim.interlock_bypass import without_interlock
 from hacore_lab.sim.node_links import MAX_STATUS_S, MAX_SWITCH_S, FenceDevices, fencing_setting
 from hacore_lab.sim.node_state import SimProcess
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, violates
@@ -35,7 +36,7 @@ class StaleAnswerCrm(Crm):
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        self.power_offs = UnforgottenPowerOffs(self.timing.reboot_s)
+        self.power_offs = UnforgottenPowerOffs(self.interlock, self.timing.reboot_s)
 
 
 def start_with_devices(*behaviours: str, **options: Any) -> tuple[SimulatedCluster, str, str]:
@@ -118,10 +119,22 @@ def test_node_powered_on_before_its_lock_is_taken_starts_nothing(pause_s: float)
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("trusts_stale_answers", [False, True])
-def test_late_power_off_answer_is_ignored(trusts_stale_answers: bool) -> None:
+def test_late_power_off_answer_is_ignored() -> None:
+    cluster, sid, name = cut_after_late_power_off()
+    assert cluster.list_event_nodes("powered_off") == []
+    cluster.wait_for_move(sid, name, 60)
+
+
+@pytest.mark.thorough
+def test_interlock_stops_a_master_that_trusts_a_late_power_off_answer() -> None:
+    with without_interlock(), violates("FenceBeforeRecover"):
+        cut_after_late_power_off(crm=StaleAnswerCrm)[0].run(60)
+    with violates("NeverRefused"):
+        cut_after_late_power_off(crm=StaleAnswerCrm)[0].run(60)
+
+
+def cut_after_late_power_off(**options: Any) -> tuple[SimulatedCluster, str, str]:
     """A slow device: the lock has expired, the node has rejoined, is switched off after all, and rejoins again."""
-    options = {"crm": StaleAnswerCrm} if trusts_stale_answers else {}
     cluster, sid, name = start_with_devices("late", seed=2, **options)
     cluster.sim.fence_devices.min_late_s = cluster.timing.lock_ttl_s
     cluster.sim.max_off_time_s = 5.0
@@ -136,12 +149,7 @@ def test_late_power_off_answer_is_ignored(trusts_stale_answers: bool) -> None:
     cluster.sim.fence_devices.behaviours = ("fails",)
     cluster.block_stops(sid)
     cluster.cut(name)
-    if trusts_stale_answers:
-        with violates("FenceBeforeRecover"):
-            cluster.run(60)
-    else:
-        assert cluster.list_event_nodes("powered_off") == []
-        cluster.wait_for_move(sid, name, 60)
+    return cluster, sid, name
 
 
 def test_false_power_off_answer_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:

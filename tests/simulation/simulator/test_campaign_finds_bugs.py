@@ -116,7 +116,7 @@ BUGS = {
         "drain",
     ),
     "a refused start needs a stop": (
-        Service.start_part,
+        Service._start_recorded,
         "if has_begun and",
         "if has_begun or",
         "Calm",

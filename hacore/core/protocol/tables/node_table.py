@@ -13,6 +13,7 @@ THEORY = """
 The master keeps one state per node. A node is *online* while its heartbeat document keeps changing, measured on the
 master's own clock. Losing a node does not trigger fencing by itself. Only when one of its services has waited longer
 than the offline delay, or its devices report it off, does the service table request a fence, and the node is marked.
+A lost node is also marked if a service has left it without fencing, but the owner record has stayed.
 
 An operator's request for maintenance lasts until it is withdrawn, whether or not the node is online.
 
@@ -32,6 +33,9 @@ ABSENCE_TIMEOUT = read_fact(
 LRM_MAINTENANCE = read_fact("LRM_MAINTENANCE", "The node's LRM has published mode maintenance.")
 LRM_LEAVING = read_fact("LRM_LEAVING", "The node's LRM has published mode shutdown or restart.")
 SERVICES_IN_FENCE = read_fact("SERVICES_IN_FENCE", "A service of the node is in state fence.")
+BLOCKS_START = read_fact(
+    "BLOCKS_START", "The node is lost, and has the guarded owner record of a service that should run on another node."
+)
 
 DRAINED = MAINTENANCE_REQUESTED | LRM_MAINTENANCE
 """The node must get no services: on an operator's request, or because its LRM moves them away before a shutdown."""
@@ -62,6 +66,7 @@ NODE = Table(
         ),
         state_row("node.unknown.maintenance", ONLINE & DRAINED, "maintenance", why="a reboot ends no maintenance"),
         state_row("node.unknown.online", ONLINE, "online"),
+        state_row("node.unknown.free_record", BLOCKS_START & ~FENCED, "fence", why="only its fencing frees the record"),
         state_row("node.unknown.gone", ~MEMBER, "gone"),
         state_row("node.unknown.wait", ALWAYS, "unknown"),
         state_row("node.online.fence", SERVICES_IN_FENCE & ~FENCED, "fence"),
