@@ -94,7 +94,7 @@ def test_false_declaration_allows_a_late_write(shared_storage: bool, is_detectab
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("seed", [3, 12])
+@pytest.mark.parametrize("seed", [12, 19])
 def test_fault_runs_notice_a_kill_of_undeclared_services(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """With every service taken for declared, detection alone decides, and misses storage."""
 

@@ -69,6 +69,8 @@ class NodeCase:
     """A service of it is in fence."""
     lock_fenced: bool = False
     """Its lock is held for fencing."""
+    has_record: bool = False
+    """It has the guarded owner record of a service that should run on another node."""
     event: str = ""
     """What is reported besides a change of the state, unless that is to fence."""
 
@@ -83,6 +85,9 @@ class NodeCase:
         cluster.locks["n1"] = Lock(FENCING_OWNER if self.lock_fenced else "n1", 5, 3, 9.0)
         if self.service_in_fence:
             cluster.add(WEB, "fence")
+        if self.has_record:
+            cluster.add(WEB, "started", node="n2")
+            cluster.observations = replace(cluster.observations, lost_owners={WEB: "n1"})
         return cluster
 
 
@@ -90,6 +95,7 @@ CASES = [
     NodeCase("node.unknown.fence", "fence", "lost", service_in_fence=True),
     NodeCase("node.unknown.maintenance", "maintenance", maintenance_requested=True),
     NodeCase("node.unknown.online", "online"),
+    NodeCase("node.unknown.free_record", "fence", "lost", has_record=True),
     NodeCase("node.unknown.gone", "gone", "lost", member=False),
     NodeCase("node.unknown.wait", "unknown", "lost"),
     NodeCase("node.online.fence", "fence", "lost", service_in_fence=True),
