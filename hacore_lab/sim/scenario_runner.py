@@ -140,6 +140,8 @@ class ScenarioRun:
             sim.write(key, value)
         for name, node in self.scenario.nodes.items():
             sim.nodes[name].running.update(self.scenario.running.get(name, ()))
+            if sim.nodes[name].running:
+                sim.checker.ran_before.add(sim.nodes[name])
             sim.nodes[name].cut_off = node.network != "on"
             if node.power == "on":
                 sim.boot(name)

@@ -94,6 +94,8 @@ class SafetyChecker:
         self._powered_on_s: dict[str, float] = {}
         self._started = defaultdict[Node, set[str]](set)
         """The services that hacore has started on each node, or moved there, and that still ran at the last commit."""
+        self.ran_before = set[Node]()
+        """The nodes on which services ran before hacore did, until it has armed their watchdogs."""
 
     def fail(self, broken: PropertyDeclaration, text: str) -> None:
         if broken not in self.disabled_properties:
@@ -210,18 +212,18 @@ class SafetyChecker:
 
     def on_watchdog_closed(self, node: Node) -> None:
         """Observe that the node's watchdog is closed."""
-        self._check_node_guarded(node)
+        self.ran_before.discard(node)
+        self.check_guarded()
         self._check_owner_records()
 
     def check_guarded(self) -> None:
         for node in self.nodes.values():
-            self._check_node_guarded(node)
-
-    def _check_node_guarded(self, node: Node) -> None:
-        if node.running and not node.armed:
-            for sid in self.find_guarded_services(node):
-                state = self.read_records()[sid]["state"]
-                self.fail(SERVICES_GUARDED, f"{sid} ({state}) runs on {node.name}, which is not guarded")
+            if node.armed:
+                self.ran_before.discard(node)
+            elif node.running and node not in self.ran_before:
+                for sid in self.find_guarded_services(node):
+                    state = self.read_records()[sid]["state"]
+                    self.fail(SERVICES_GUARDED, f"{sid} ({state}) runs on {node.name}, which is not guarded")
 
     def on_commit(self, process: SimProcess | None, writes: Mapping[str, JSON], lock: JSON, token: Lock | None) -> None:
         for key, value in writes.items():

@@ -48,7 +48,7 @@ BUGS = {
         "quick_boot",
     ),
     "evidence never expires": (LocalServices.list_unconfirmed, "< now_s", "< -inf", "Truth", "blocked_worker"),
-    "a stalled daemon is not noticed": (progress.is_stalled, "> timing.overdue_s", "< 0", "Availability", "exception"),
+    "a stalled daemon is not noticed": (progress.is_stalled, "> timing.overdue_s", "< 0", "Truth", "exception"),
     "a crash loop has no warning": (
         service_findings._check_topics,
         "view.is_crashing(sid)",
