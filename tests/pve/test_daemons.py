@@ -37,4 +37,4 @@ def test_proxmox_fails_on_a_seed_that_hacore_survives() -> None:
 def test_random_faults_break_the_pve_tables() -> None:
     runs = [find_failure(make_pve_run(seed, 60.0)) for seed in range(40)]
     found = Counter(failure.name for failure in runs if failure)
-    assert found == {"OneMaster": 4, "ServicesGuarded": 11}
+    assert found == {"OneMaster": 4, "ServicesGuarded": 9}

@@ -78,6 +78,7 @@ UNREACHABLE_ROWS = {
     "as in Proxmox VE HA, no restart is paused": ("worker.begin.hold_repair", "worker.begin.hold_start"),
     "as in Proxmox VE HA, a shutdown tries each stop once, and then goes on": ("lrm.active.stops_failed",),
     "no record stays in state new": ("worker.begin.guard",),
+    "as in Proxmox VE HA, there are no owner records": ("node.unknown.free_record",),
 }
 """Rows that no scenario can fire in the lockstep simulator, by the reason."""
 
