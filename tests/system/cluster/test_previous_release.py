@@ -40,7 +40,8 @@ def find(name, module):
 
 fields = [*find("SERVICE_SETTINGS", "resources").values(), *find("CLUSTER_SETTINGS", "settings_document").values()]
 features = [f"the setting {field.key}" for field in fields]
-kinds = re.findall(r"([a-z]+)[:|)]", find("_HOLD_PATTERN", "resources").pattern)
+declaration = find("_HOLD_PATTERN" if sys.argv[1] == "old" else "_DECLARATION", "hold_names")
+kinds = re.findall(r"([a-z]+)[:|)]", declaration.pattern)
 features += [f"the kind of hold {kind}" for kind in kinds]
 for kind in BUILT_IN_TYPES:
     features.append(f"the type {kind}")
