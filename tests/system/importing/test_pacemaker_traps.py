@@ -185,13 +185,22 @@ def test_ping_that_fails_everywhere_is_a_stated_difference() -> None:
     ("constraints", "fault", "kind"),
     [
         (order("B", "A") + SPLIT, CRASH_B, "not restarted"),
-        (order("B", "A") + order("C", "B"), NONE, "early"),
         (location("A", "n2"), LOSS, "runs"),
         (location("A", "n1", 50), RETURN, "worse node"),
     ],
-    ids=range(4),
+    ids=range(3),
 )
 def test_the_comparison_notices_missing_rules(constraints: str, fault: Fault, kind: str) -> None:
+    assert kind in find_deviations_without_rules(constraints, fault)
+
+
+def test_the_comparison_notices_a_missing_start_order() -> None:
+    """Without rules, the services start in some order, which cannot be both of these."""
+    orders = order("A", "B") + order("B", "C"), order("C", "B") + order("B", "A")
+    assert any("early" in find_deviations_without_rules(constraints, NONE) for constraints in orders)
+
+
+def find_deviations_without_rules(constraints: str, fault: Fault) -> set[str]:
     comparison = compare(A + B + C, constraints)
     comparison.result.rules.clear()
-    assert kind in {deviation.kind for deviation, codes in comparison.explain(fault).items() if not codes}
+    return {deviation.kind for deviation, codes in comparison.explain(fault).items() if not codes}
