@@ -22,3 +22,12 @@ def test_service_whose_start_is_requested_during_a_shutdown_fails_over(seed: int
     cluster.wait_for_power_off(node)
     cluster.nodes[node].is_defective = True
     cluster.wait_for_move(LATE, node, 60)
+
+
+def test_dead_node_is_fenced_for_the_record_of_a_guest_that_has_left_it() -> None:
+    guest = "guest:1"
+    cluster = SimulatedCluster(guest, "ct:2")
+    cluster.power_off("n1")
+    cluster.on_row("n3/lrm", "lrm.active.publish", lambda _: cluster.sim.schedule(0.0, cluster.power_off, "n3"))
+    cluster.wait_for_start(guest, "n2", 60)
+    assert cluster.list_event_nodes("fence_done") == ["n1", "n3"]
