@@ -97,10 +97,24 @@ def list_all_addresses() -> list[InterfaceAddress]:
     """Return the addresses of all interfaces, in the order of these."""
     addresses = []
     for family in _ADDRESS_BYTES:  # in one dump of both, the kernel would not report a change at the end of the first
-        messages = _read_consistent_dump(_RTM_GETADDR, struct.pack("B7x", family))
+        messages = _dump_addresses(family)
         # A kernel without IPv6 answers that request with all other families.
         addresses += [_parse_address(message) for message in messages if message[0] == family]
     return sorted(addresses, key=lambda address: address.interface)
+
+
+def _dump_addresses(family: int) -> list[bytes]:
+    """Return the messages about addresses, once two dumps in a row agree. Raises InterruptedError if none do."""
+    # The kernel removes an address before it counts that as a change. A dump in between can skip another address, and
+    # has no warning. But the next dump lacks the removed address, so the two differ.
+    request = struct.pack("B7x", family)
+    previous = _read_consistent_dump(_RTM_GETADDR, request)
+    for _ in range(_DUMP_TRIES):
+        messages = _read_consistent_dump(_RTM_GETADDR, request)
+        if messages == previous:
+            return messages
+        previous = messages
+    raise InterruptedError(errno.EINTR, "netlink: the addresses have changed each time that they were read")
 
 
 def _parse_address(message: bytes) -> InterfaceAddress:

@@ -15,6 +15,7 @@ import pytest
 
 from hacore.core.evidence.observations import LinkDown, Report
 from hacore.core.operations.driver import Config, NotProvisionedError, ServiceError, StartRefusedError
+from hacore.linux import netlink
 from hacore.linux.clock import now_s
 from hacore.services import announcements
 from hacore.services.ip import IpDriver
@@ -166,6 +167,27 @@ def test_address_is_not_missed_while_others_are_removed(tmp_path: Path) -> None:
                 with suppress(InterruptedError):  # the answer is unknown
                     assert IpDriver(tmp_path, "node1").glance(SID, config) != [Report("stopped")]
         run_shell("ip address flush to 192.0.2.50")
+
+
+@in_own_namespaces
+def test_address_is_not_missed_after_a_removal_that_the_kernel_does_not_report(tmp_path: Path) -> None:
+    """That happens if the remover is preempted at the right moment. So this test ignores the kernel's warning."""
+    connect(tmp_path)
+    first, *others = (f"10.1.{number // 250}.{number % 250 + 1}" for number in range(1500))
+    (tmp_path / "additions").write_text("".join(f"address add {ip}/32 dev front\n" for ip in (first, *others)))
+    run_shell(f"ip -batch {tmp_path}/additions")
+    removals = [f"ip address delete {first}/32 dev front"]
+    ask_kernel = netlink.ask_kernel
+
+    def remove_during_answer(*request):
+        for message in ask_kernel(*request):
+            yield message
+            if removals:
+                run_shell(removals.pop())
+
+    with patch.multiple(netlink, _NLM_F_DUMP_INTR=0, ask_kernel=remove_during_answer):
+        found = {address.ip for address in netlink.list_all_addresses()}
+    assert set(others) - found == set()
 
 
 @in_own_namespaces
