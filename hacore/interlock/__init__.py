@@ -10,6 +10,9 @@ It is spec/Core.tla in Python. Like the core, it does no input or output. The ar
 4. A node with a guarded service cannot free its lock or close its watchdog, and the watchdog resets it before the lock
    can expire (lease_table.py, node_interlock.py, multiplexer.py).
 
-It relies on the store's transactions, on the watchdog and the fence devices, and on what the drivers observe. It does
-not see what others start, such as a unit at boot, nor that two services use the same disk.
+So each service is on one node. A start also needs the *hold records* of its addresses, disks and units, and each of
+these belongs to one service (hold_table.py, holdings.py). So each hold is on one node, too.
+
+The interlock relies on the store's transactions, on the watchdog and the fence devices, and on what the drivers
+observe. It does not see what others start, such as a unit at boot.
 """

@@ -12,7 +12,7 @@ from typing import ClassVar
 from msgspec.structs import replace
 
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.job_requests import CheckEnds, Job, Purpose, Spawn
+from hacore.core.protocol.job_requests import CheckEnds, Job, Permit, Purpose, Spawn
 from hacore.core.protocol.lease_requests import CollectAgreements
 from hacore.core.protocol.requests import JSON, RequestGenerator, ask
 from hacore.core.protocol.round_requests import Clock, EmitEvent
@@ -106,7 +106,8 @@ class NodeInterlock(StateMachine):
             if sid not in listed
         ]
         is_verifiable = order.is_verifiable and self.ownership.has_read and self.has_predecessor_ended
-        self._order = replace(order, jobs=(*order.jobs, *unlisted), is_verifiable=is_verifiable)
+        jobs = tuple(map(self.ownership.enforce_terms, (*order.jobs, *unlisted)))
+        self._order = replace(order, jobs=jobs, is_verifiable=is_verifiable)
         self.kill.is_nothing_left = False
         yield from self._ask(protocol.KILL_ASKED)
         if self.kill.is_nothing_left and not self.kill.reset_reasons:
@@ -218,15 +219,17 @@ class NodeInterlock(StateMachine):
 
     def spawn(self, job: Job) -> RequestGenerator[None]:
         """Start a worker. It can start or move its service only as far as the records allow."""
-        yield Spawn(job, self.ownership.make_permit(job, can_verify=self._can_verify))
+        yield Spawn(*self._permit(job))
 
     def check_ends(self, jobs: Iterable[Job]) -> RequestGenerator[list[str]]:
         """Search for services that have no worker. Returns those whose search has ended since the last call."""
-        searches = [(job, self.ownership.make_permit(job, can_verify=self._can_verify)) for job in jobs]
-        receipts = yield from ask(CheckEnds(tuple(searches)))
+        receipts = yield from ask(CheckEnds(tuple(map(self._permit, jobs))))
         for receipt in receipts:
             self.ownership.take_receipt(receipt)
         return [receipt.sid for receipt in receipts]
+
+    def _permit(self, job: Job) -> tuple[Job, Permit]:
+        return self.ownership.enforce_terms(job), self.ownership.make_permit(job, can_verify=self._can_verify)
 
     @property
     def _can_verify(self) -> bool:

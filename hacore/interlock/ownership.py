@@ -11,13 +11,15 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from hacore.core.documents.document_keys import MEMBERS, OWNERS, RESOURCES
-from hacore.core.protocol.job_requests import Job, Permit, Receipt
+from hacore.core.documents.document_keys import HOLDS, MEMBERS, OWNERS, RESOURCES
+from hacore.core.protocol.job_requests import HoldView, Job, Permit, Receipt
 from hacore.core.protocol.requests import RequestGenerator, ask
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.store_requests import Committed, Conflict, Document, Read, Snapshot, Transact, Unavailable
 from hacore.core.protocol.table import Table
 from hacore.interlock import records
+from hacore.interlock.hold_records import group_by_service, read_holds
+from hacore.interlock.job_terms import enforce_terms
 from hacore.interlock.locks import Lock, agent_lock_key
 from hacore.interlock.owners import ABSENT, OwnerRecord, Owners, read_owners
 from hacore.interlock.records import Knowledge, RecordChange, RecordPlanner, Wishes
@@ -51,6 +53,8 @@ class Ownership:
         """The last read, with the records as last written."""
         self._owners = Owners([], {})
         self._homes: dict[str, str] | None = None
+        self._holds: dict[str, dict[str, str]] = {}
+        """By service: the slot of each of its hold records."""
         self._was_guarding = False
         """Whether the node has been guarding since before that read."""
         self._is_current = False
@@ -84,6 +88,19 @@ class Ownership:
         """Return the other node on which the service may run; "" if the records name none."""
         record = self._owners.services.get(sid, ABSENT)
         return record.target if record.node == self._node else record.node
+
+    def forbids_units(self, sid: str) -> bool:
+        """Whether the units of the service must have no permission to start here. Any thread may ask that.
+
+        While the cluster is paused, no record is guarded, and operators may start a service on its configured node.
+        """
+        record = self._owners.services.get(sid, ABSENT)
+        if record == ABSENT or self._node in {record.node, record.target}:
+            return False
+        return record.state == "guarded" or (self._homes or {}).get(sid) != self._node
+
+    def enforce_terms(self, job: Job) -> Job:
+        return enforce_terms(job, self._snapshot or Snapshot({}, 0))
 
     def find_unverified(self) -> set[str]:
         """Return the services whose records name this node, unless their end is verified."""
@@ -125,6 +142,8 @@ class Ownership:
     def _take_view(self, snapshot: Snapshot) -> None:
         earlier = self._snapshot
         self._snapshot = snapshot
+        if earlier is None or earlier[HOLDS].revision != snapshot[HOLDS].revision:
+            self._holds = group_by_service(read_holds(snapshot))
         if self._is_current and earlier and _list_revisions(earlier) == _list_revisions(snapshot):
             return
         self._owners = read_owners(snapshot)
@@ -232,7 +251,11 @@ class Ownership:
         # A service that should run keeps its record in any case, so a search for it would only take time.
         wants_receipt = can_verify and stay is not None and not (job.wants_running or job.state == "new")
         was_left_alone = stay is not None and stay.was_left_alone
-        return Permit(sid, self._last_number, may_start, job.target if may_move else "", wants_receipt, was_left_alone)
+        target = job.target if may_move else ""
+        holds = None
+        if may_start and stay and self._snapshot:
+            holds = HoldView(stay.since, self._snapshot.revision, self._holds.get(sid, {}))
+        return Permit(sid, self._last_number, may_start, target, wants_receipt, was_left_alone, holds)
 
     def take_receipt(self, receipt: Receipt) -> None:
         """Note what the host has found after a job."""

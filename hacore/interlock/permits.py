@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from hacore.core.protocol.job_requests import MoveResult, Permit, Receipt
+from hacore.core.protocol.job_requests import HoldView, MoveResult, Permit, Receipt
+from hacore.interlock.holdings import Holdings
 
 
 class Permits:
@@ -23,6 +24,7 @@ class Permits:
         self._valid: dict[str, Permit] = {}
         self._changing: list[str] = []
         """The services of the starts and moves that are in progress."""
+        self.holdings = Holdings()
 
     def accept(self, permit: Permit) -> PermitUse:
         """Let the permit replace the earlier one of its service, and return its use by one job."""
@@ -44,6 +46,16 @@ class Permits:
     def may_start(self, sid: str) -> bool:
         permit = self._valid.get(sid)
         return permit is not None and permit.may_start
+
+    def find_holds(self, sid: str) -> HoldView | None:
+        """Return the view in the service's permit to start. Without such a permit, a view that allows nothing."""
+        permit = self._valid.get(sid)
+        return permit.holds if permit and permit.may_start else HoldView(0, 0, {})
+
+    def list_views(self) -> dict[str, HoldView]:
+        """Return the present holds of each service that may start."""
+        permits = self._valid.copy().values()
+        return {permit.sid: self.holdings.find_view(permit.sid, permit.holds) for permit in permits if permit.holds}
 
     def is_valid(self, permit: Permit) -> bool:
         return self._valid.get(permit.sid) == permit

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hacore.core.documents.document_keys import FORMAT_KEY, MEMBERS, OWNERS, RESOURCES
+from hacore.core.documents.document_keys import FORMAT_KEY, HOLDS, MEMBERS, OWNERS, RESOURCES, SETTINGS
 from hacore.core.protocol import previous_release
 from hacore.core.protocol.immutable import Immutable
 from hacore.core.protocol.requests import JSON
@@ -23,8 +23,8 @@ from hacore.interlock import owner_table as protocol
 from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.interlock.owners import ABSENT, OwnerRecord, Owners, RecordState, read_members
 
-KEYS = (OWNERS, RESOURCES, MEMBERS, FORMAT_KEY, agent_lock_key(""))
-"""The prefixes of the documents that the table depends on."""
+KEYS = (OWNERS, HOLDS, RESOURCES, SETTINGS, MEMBERS, FORMAT_KEY, agent_lock_key(""))
+"""The prefixes of the documents that the table, the permits and the terms of jobs depend on."""
 MAX_STEPS = 12
 """More steps than any record needs. The limit keeps a faulty variant of the table from stalling a daemon."""
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 from abc import abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -15,15 +15,14 @@ from msgspec import Struct
 
 from hacore.core.documents.hold_names import MountName
 from hacore.core.evidence.observations import Observations, Report
-from hacore.core.operations.driver import Config, NotProvisionedError, ServiceDriver, ServiceError
+from hacore.core.operations.driver import Config, NotProvisionedError, Part, ServiceDriver, ServiceError
+from hacore.interlock.hold_records import HoldRequest, make_key
 from hacore.services.holds import make_hold
-from hacore.services.holds.hold import Hold
+from hacore.services.holds.hold import Hold, Identity
 from hacore.services.holds.mount import MountHold, list_disks_on
 from hacore.services.holds.zfs_pool import ZfsPool
+from hacore.services.registry import find_driver, list_parts
 from hacore.services.stable_names import find_link, name_disk
-
-BLANK = ""
-"""The identity of a device that can be read, but has no UUID."""
 
 
 class ForeignDiskError(NotProvisionedError):
@@ -35,13 +34,18 @@ class Disk(Struct, frozen=True):
 
     name: str
     hold: Hold | None
-    """None if it has no stored identity, because its content belongs to others."""
+    """None if nothing but its name is known."""
     directory: str = ""
 
     @property
     def key(self) -> str:
         """The name of its record, which is the same for all spellings of the name."""
         return name_disk(self.name.strip())
+
+    @property
+    def slot(self) -> str:
+        """That of its hold records."""
+        return make_key(self.key)
 
     def is_replica(self) -> bool:
         """Whether it is a device of DRBD. A secondary refuses each read, and a read keeps a primary from stopping."""
@@ -51,14 +55,25 @@ class Disk(Struct, frozen=True):
         """Whether any disk is mounted on its directory."""
         return False
 
-    def list_identities(self, sid: str, home: Path) -> set[str]:
-        """Return the identities of all that has this name here; none if the node sees nothing, or cannot read it."""
-        return _list_uuids(self.hold, sid, home)
+    def identify(self, sid: str, home: Path) -> set[Identity]:
+        """Return all that has this name here; nothing if the node sees nothing, or cannot read it."""
+        return self.hold.identify(sid, home) if self.hold else set()
+
+    def identify_used(self, sid: str, home: Path) -> set[Identity]:
+        """Return what the running part uses."""
+        hold = self._find_used_hold()
+        return hold.identify(sid, home) if hold else set()
 
     def read_used_identity(self, sid: str, home: Path) -> str:
         """Return the identity of what the running part uses; "" if that is unknown."""
-        identities = _list_uuids(self._find_used_hold(), sid, home)
+        identities = {identity.uuid for identity in self.identify_used(sid, home)}
         return identities.pop() if len(identities) == 1 else ""
+
+    def request_records(self, sid: str, identities: Iterable[Identity]) -> HoldRequest:
+        """Return the request of the service ``sid`` for the hold records of these identities of the disk."""
+        # Two cheap storage servers may give their disks the same WWID, so the content must be the same, too.
+        names = [f"{identity.key} {identity.uuid}" for identity in identities if identity.key]
+        return HoldRequest(sid, self.slot, frozenset(map(make_key, names)))
 
     def _find_used_hold(self) -> Hold | None:
         return self.hold
@@ -81,10 +96,6 @@ def make_pool_disk(name: str) -> Disk:
     """Return the pool ``zfs:POOL`` or ``zfs:POOL:GUID``."""
     pool, _, guid = name.removeprefix("zfs:").partition(":")
     return Disk(name, ZfsPool(pool, guid))
-
-
-def _list_uuids(hold: Hold | None, sid: str, home: Path) -> set[str]:
-    return {identity.uuid for identity in hold.identify(sid, home)} if hold else set()
 
 
 class DiskGuard:
@@ -148,3 +159,11 @@ class DiskUser(ServiceDriver):
 
 FOREIGN_DISK: Observations = (Report("stopped", "the name of its disk leads to another one"),)
 """The observations of a part for which :meth:`DiskUser.has_foreign_disk` holds."""
+
+
+def list_part_disks(sid: str, config: Config) -> Iterator[tuple[Part, Disk]]:
+    """Yield the disks of all parts of a service. Raises :class:`ServiceError`."""
+    for part in list_parts(sid, config):
+        driver = find_driver(part.sid)
+        if issubclass(driver, DiskUser):
+            yield from ((part, disk) for disk in driver.list_disks(part.sid, part.config))

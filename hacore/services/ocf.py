@@ -28,7 +28,7 @@ from typing import Annotated, Literal, TypeAlias
 
 from msgspec import Meta, field
 
-from hacore.core.documents.disk_names import list_unstable_names
+from hacore.core.documents.disk_names import is_unstable, list_unstable_names
 from hacore.core.documents.hold_names import GuestName
 from hacore.core.evidence.observations import (
     HeldResource,
@@ -69,6 +69,7 @@ from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult, describe_timeout, run
 from hacore.services.holds.address import AgentAddress, has_link
 from hacore.services.holds.hold import Hold
+from hacore.services.holds.lun import Lun
 from hacore.services.holds.mount import NETWORK_FILESYSTEMS, MountHold
 from hacore.services.holds.zfs_datasets import unlock_datasets
 from hacore.services.holds.zfs_pool import ZfsPool
@@ -175,7 +176,7 @@ class OcfDriver(Claiming, DiskUser, Inspectable, Killable, Packaged):
 
     @staticmethod
     def list_disks(sid: str, config: Config) -> list[Disk]:
-        """Return the file system or the pool that the agent manages, and each other device with an unstable name."""
+        """Return the file system, pool or LUN that the agent manages, and each other device with an unstable name."""
         configured = OcfSettings.get(sid, config, "parameters")
         parameters = {name: _spell(value) for name, value in configured.items() if not isinstance(value, dict)}
         row = find_agent(agent_id(sid, config))
@@ -186,6 +187,8 @@ class OcfDriver(Claiming, DiskUser, Inspectable, Killable, Packaged):
         elif isinstance(hold, MountHold) and hold.is_disk and _is_for_one_node(parameters):
             directory = name_path(parameters.get("directory", ""))
             disks.append(FileSystemDisk(parameters["device"], hold, directory))
+        elif isinstance(hold, Lun) and not is_unstable(path := parameters.get("path", "")):
+            disks.append(Disk(path, hold))
         identified = {disk.name for disk in disks}
         unstable = list_unstable_names(sid, config)
         return disks + [Disk(found.name, None) for found in unstable if found.name not in identified]

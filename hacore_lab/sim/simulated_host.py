@@ -58,10 +58,12 @@ from hacore.core.operations.host import ServerPorts, ServiceHost, StartRecords
 from hacore.core.operations.unit_starters import StartLinks, find_starters, list_relevant
 from hacore.core.protocol.description_requests import ServiceDescription
 from hacore.core.protocol.durations import CallTimeout
-from hacore.core.protocol.requests import JSON, RequestGenerator, ask
+from hacore.core.protocol.requests import JSON, Handlers, RequestGenerator, ask, run_requests
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.service_results import Busy
+from hacore.core.protocol.store_requests import Read, Transact, Unavailable
 from hacore.core.protocol.worker_requests import Start
+from hacore.interlock.holdings import Holdings
 from hacore_lab.sim.cluster_state import GUEST_LOCKS, RESTORABLE_ADDRESS, list_parts, name_part
 from hacore_lab.sim.mirror import Mirror, Replica
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
@@ -562,6 +564,18 @@ class SimulatedHost(ServiceHost):
         for part in parts:
             if refusal := self._sim.promote(self._node, part.sid, part.config):
                 raise StartRefusedError(refusal)
+
+    def write_holds(self, holdings: Holdings, /) -> None:
+        handlers: Handlers = {Read: self._call_store, Transact: self._call_store}
+        run_requests(holdings.write_waiting(self._node.name), handlers)
+
+    def _call_store(self, request: Read | Transact) -> object:
+        node = self._node
+        if node.store_refuses or not self._sim.can_reach_store(node):
+            return Unavailable("no answer")
+        if isinstance(request, Read):
+            return self._sim.find_store(node).read(request.prefixes)
+        return Unavailable("no space") if node.store_is_full else self._sim.commit(node.daemons["lrm"], request)
 
     def read_clock_s(self) -> float:
         return self._sim.read_clock(self._node)

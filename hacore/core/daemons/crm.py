@@ -15,7 +15,7 @@ from hacore.core.daemons.node_watch import NodeWatch
 from hacore.core.daemons.power_switching import PowerOffs, PowerOns
 from hacore.core.daemons.shutdown import Departure
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.document_keys import OWNERS, SETTINGS, STATUS
+from hacore.core.documents.document_keys import HOLDS, OWNERS, SETTINGS, STATUS
 from hacore.core.documents.manager_status import status_summary_of
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.node_list import node_names_of
@@ -477,12 +477,12 @@ class Crm(Daemon):
 def _decisive_revisions(snapshot: Snapshot) -> dict[str, int]:
     """The revisions of all documents on which a decision depends.
 
-    Heartbeats and renewals are left out: :class:`NodeObservations` holds what a decision needs of them.
-    Only the interlock uses the owner records.
+    Heartbeats, renewals and the interlock's records are left out: :class:`NodeObservations` holds what a decision needs
+    of them.
     """
     return {
         key: document.revision
         for key, document in snapshot.documents.items()
-        if not key.startswith(("heartbeat/", "lock/", OWNERS))
+        if not key.startswith(("heartbeat/", "lock/", OWNERS, HOLDS))
         or (key.startswith("lock/") and Lock.from_document(document).owner == FENCING_OWNER)
     }

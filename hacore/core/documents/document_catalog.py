@@ -22,6 +22,7 @@ from hacore.core.documents.document_keys import (
     DISMISSED,
     DYNAMIC_STATS,
     FORMAT_KEY,
+    HOLDS,
     LISTENERS,
     MEMBERS,
     OWNERS,
@@ -59,6 +60,7 @@ from hacore.core.protocol.tables.node_table import NODE
 from hacore.core.protocol.tables.power_table import POWER
 from hacore.core.protocol.tables.service_table import SERVICE
 from hacore.core.protocol.tables.worker_table import WORKER
+from hacore.interlock.hold_records import HoldRecord
 from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
 from hacore.interlock.owners import Owners
 
@@ -239,6 +241,9 @@ DOCUMENT_TYPES = (
         agent_lock_key("NODE"), Lock, "the node's LRM; the master", "The node's lock, with its token.", Repair.NONE
     ),
     DocumentType(OWNERS, Owners, "the interlocks", "The node on which each service may run.", Repair.NONE),
+    DocumentType(
+        HOLDS, dict[str, HoldRecord], "the interlocks", "The service that may use each address or disk.", Repair.NONE
+    ),
     DocumentType(
         expiry_key("NODE"),
         dict[str, int],

@@ -59,7 +59,7 @@ _OUTLINES: dict[str, Outline] = {
     SETTINGS: {**_list_public(Settings), "fencing": {"*": [[{"agent": True}]]}},
 }
 _FREQUENT_PUBLIC_REQUESTS = {Clock, RowFired}
-_DAEMONS_DOCUMENTS = ("lock/", "heartbeat/", "machine/", "owners")
+_DAEMONS_DOCUMENTS = ("lock/", "heartbeat/", "machine/", "owners", "holds")
 """Prefixes of documents whose content is public, although :func:`type_of` does not know them."""
 
 R = TypeVar("R", bound=Request[Any])

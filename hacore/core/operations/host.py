@@ -15,6 +15,7 @@ from hacore.core.operations.part_stop import PartStop
 from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.round_requests import EmitEvent
+from hacore.interlock.holdings import Holdings
 
 ServerPorts: TypeAlias = Collection[tuple[bytes, int]]
 """The packed IP addresses and the ports on which TCP sockets listen."""
@@ -116,6 +117,9 @@ class ServiceHost(ABC):
     @abstractmethod
     def require_current(self, parts: Iterable[Part]) -> None:
         """Raise :class:`StartRefusedError` if parts must not start here, because their data may be outdated."""
+
+    def write_holds(self, _holdings: Holdings, /) -> None:  # noqa: B027 - only an LRM has a store
+        """Answer the requests of :meth:`Holdings.write_waiting`, after those of any other thread."""
 
     @abstractmethod
     def read_clock_s(self) -> float:

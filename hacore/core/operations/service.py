@@ -30,6 +30,7 @@ from hacore.core.evidence.verdicts import (
     judge,
     judge_end,
 )
+from hacore.core.operations.acquisition import acquire_names
 from hacore.core.operations.driver import (
     Claiming,
     Config,
@@ -233,6 +234,10 @@ class Service:
         with self.permit.permits.changing(self.sid):
             if not self.permit.permits.may_start(self.sid):
                 raise StartRefusedError("this node has no permit to start it", part.sid)
+            try:
+                acquire_names(self.host, self.permit.permits, self.sid, self.config)
+            except ServiceError as problem:
+                raise StartRefusedError(problem.reason) from problem
             self.permit.stopped_parts.discard(part.sid)
             self.permit.is_stop_finished = False
             self.is_stop_verified = False

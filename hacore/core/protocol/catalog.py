@@ -24,7 +24,7 @@ from hacore.core.protocol.tables import (
     watchdog_table,
     worker_table,
 )
-from hacore.interlock import lease_table, lock_table, owner_table
+from hacore.interlock import hold_table, lease_table, lock_table, owner_table
 
 _MODULES = (
     shared,
@@ -44,6 +44,7 @@ _MODULES = (
     lease_table,
     lock_table,
     owner_table,
+    hold_table,
 )
 _DECLARED = [value for module in _MODULES for value in vars(module).values()]
 TABLES = {table.name: table for table in _DECLARED if isinstance(table, Table)}

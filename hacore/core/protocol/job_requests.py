@@ -107,6 +107,16 @@ class Job(Immutable, omit_defaults=True):
         return self.state in {"started", "watch"}
 
 
+class HoldView(Immutable):
+    """The hold records of one service, as of a ``revision`` of the store: see :mod:`hacore.interlock.holdings`."""
+
+    stay: int
+    """The ``since`` of its owner record. The view is valid only while that lasts."""
+    revision: int
+    slots: Mapping[str, str]
+    """By the key of each record."""
+
+
 class Permit(Immutable, omit_defaults=True):
     """What the interlock allows for one job: see :mod:`hacore.interlock.permits`."""
 
@@ -118,6 +128,8 @@ class Permit(Immutable, omit_defaults=True):
     wants_receipt: bool = False
     was_left_alone: bool = False
     """Whether an operator may have stopped the service, because it was frozen after its last permit to start."""
+    holds: HoldView | None = None
+    """In a permit to start, once the cluster keeps records."""
 
 
 MoveResult: TypeAlias = Literal["unused", "failed", "open"]

@@ -69,11 +69,17 @@ class _ManagedUnits(Struct):
 
 
 class ConditionKeeper:
-    """``get_duties`` returns the newest duties; None while they may be outdated, or the node ends its services."""
+    """``get_duties`` returns the newest duties; None while they may be outdated, or the node ends its services.
 
-    def __init__(self, workers: Workers, get_duties: Callable[[], NodeDuties | None]) -> None:
+    The duties only propose a permission. ``is_forbidden`` has the interlock's answer for a service, which prevails.
+    """
+
+    def __init__(
+        self, workers: Workers, get_duties: Callable[[], NodeDuties | None], is_forbidden: Callable[[str], bool]
+    ) -> None:
         self._workers = workers
         self._get_duties = get_duties
+        self._is_forbidden = is_forbidden
         self._permissions = BackgroundTask(self._update_permissions, "permissions of units")
         self._drop_ins = BackgroundTask(self._update_drop_ins, "drop-ins of units")
         self.safety_tasks = {
@@ -124,7 +130,9 @@ class ConditionKeeper:
             # These duties are at least as new as the job of any worker that has changed the permission.
             if (duties := self._get_duties()) is None:
                 return
-            change = max(decide_permission(duties, user.sid, is_started=user.sid in started) for user in users)
+            sids = [user.sid for user in users if not self._is_forbidden(user.sid)]
+            changes = [decide_permission(duties, sid, is_started=sid in started) for sid in sids]
+            change = max(changes, default=PermissionChange.REVOKE)
             if change is PermissionChange.REVOKE:
                 start_condition.revoke(owner)
             elif change is PermissionChange.GRANT and not is_granted:

@@ -13,6 +13,7 @@ from functools import cached_property
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.disk_names import is_unstable
@@ -28,19 +29,20 @@ from hacore.core.documents.document_cache import DocumentCache
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.lrm_status import is_from_this_boot
-from hacore.core.documents.manager_status import NOT_RUNNING_STATES
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.validation import DocumentFilter
+from hacore.core.operations.acquisition import HoldTakenError, acquire
 from hacore.core.operations.driver import Config, MissingDeviceError, Part, ServiceError
 from hacore.core.protocol.store_requests import Committed, Snapshot
+from hacore.interlock.permits import Permits
 from hacore.linux.error_log import ErrorLog
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.stores import Store, StoreError
-from hacore.services.disk_identity import BLANK, Disk, DiskGuard, DiskUser, FileSystemDisk, ForeignDiskError
+from hacore.services.disk_identity import Disk, DiskGuard, FileSystemDisk, ForeignDiskError, list_part_disks
 from hacore.services.execution import wait_until
+from hacore.services.holds.hold import Identity
 from hacore.services.local_host import LocalHost
-from hacore.services.registry import find_driver, list_parts
-from hacore.services.stable_names import is_same_disk, list_devices, name_disk
+from hacore.services.stable_names import name_disk
 
 INTERVAL_S = 10.0
 STORE_TRIES = 20
@@ -63,9 +65,10 @@ class _Use(Struct, frozen=True):
 class IdentityKeeper(DiskGuard):
     """The guard of an LRM. ``boot`` differs for each machine, and for each of its boots."""
 
-    def __init__(self, lrm: Lrm, host: LocalHost, boot: str, connect: Callable[[], Store]) -> None:
+    def __init__(self, lrm: Lrm, host: LocalHost, permits: Permits, boot: str, connect: Callable[[], Store]) -> None:
         self._lrm = lrm
         self._host = host
+        self._permits = permits
         self._boot = boot
         self._connect = connect
         self._cache = DocumentCache()
@@ -107,68 +110,41 @@ class IdentityKeeper(DiskGuard):
         if use is None or disk.is_mounted() or disk.is_replica():
             return
         if expected := self._find_expected(use.sid, disk):
-            _require_identity(use, disk, expected, disk.list_identities(sid, self._host.home))
+            _require_identity(use, disk, expected, disk.identify(sid, self._host.home))
 
     def check_start(self, sid: str, disk: Disk) -> None:
         use = self._find_use(sid)
         if use is None or disk.is_mounted():
             return
         self.check_name(sid, disk)
-        if expected := self._find_expected(use.sid, disk):
-            if isinstance(disk, FileSystemDisk):
-                wait_until(
-                    lambda: not UDEV_QUEUE.exists() or bool(disk.hold.list_devices(sid)), DEVICE_WAIT_S, POLL_INTERVAL_S
-                )
-            found = disk.list_identities(sid, self._host.home)
-            if not found:
-                text = f"this node does not see the disk {disk.name}, or cannot read it"
-                raise MissingDeviceError(text, sid, advice="connect it, and see `lsblk -f`")
-            _require_identity(use, disk, expected, found)
+        expected = self._find_expected(use.sid, disk)
         if isinstance(disk, FileSystemDisk):
-            self._refuse_second_user(use, disk)
+            wait_until(
+                lambda: not UDEV_QUEUE.exists() or bool(disk.hold.list_devices(sid)), DEVICE_WAIT_S, POLL_INTERVAL_S
+            )
+        found = disk.identify(sid, self._host.home)
+        if expected and not found:
+            text = f"this node does not see the disk {disk.name}, or cannot read it"
+            raise MissingDeviceError(text, sid, advice="connect it, and see `lsblk -f`")
+        if expected:
+            _require_identity(use, disk, expected, found)
+        self._acquire(use, disk, found)
+
+    def _acquire(self, use: _Use, disk: Disk, found: set[Identity]) -> None:
+        """Get the records of what the name means now. The part has nothing of a disk that it has meant earlier."""
+        request = disk.request_records(use.sid, found)
+        try:
+            acquire(self._host, self._permits, replace(request, is_replacing=bool(request.keys)))
+        except HoldTakenError as problem:
+            advice = "give each service its own disk, and a copy of a disk its own UUID"
+            text = f"{disk.name} is a disk that {problem.rival} holds"
+            raise ServiceError(text, use.part.sid, advice=advice) from problem
 
     def _find_expected(self, sid: str, disk: Disk) -> str:
         """Return the identity that must be checked; "" if there is none, or if the part searches for it."""
         identity = self._get_identity(sid, disk)
         is_searched = isinstance(disk, FileSystemDisk) and not disk.hold.is_link
         return "" if is_searched and disk.key == name_disk(f"UUID={identity}") else identity
-
-    def _refuse_second_user(self, use: _Use, disk: FileSystemDisk) -> None:
-        """Raise :class:`ServiceError` if a service of another node has this file system under another name."""
-        rivals = [other for other in self._list_configured() if self._may_be_mounted_elsewhere(other, use.sid, disk)]
-        if not rivals:
-            return
-        identities = {self._get_identity(use.sid, disk)}
-        devices = []
-        with suppress(ServiceError):  # a probe that fails shows no overlap
-            devices = disk.hold.list_devices(use.part.sid)
-            if not any(identities):
-                identities = disk.list_identities(use.part.sid, self._host.home)
-        for other in rivals:
-            if self._has_device(other, devices, identities - {BLANK}):
-                node = self._lrm.duties.status.services[other.sid].node
-                text = f"{disk.name} is the disk that {other.sid} uses as {other.disk.name} on {node}"
-                raise ServiceError(text, use.part.sid, advice="give each service its own disk")
-
-    def _may_be_mounted_elsewhere(self, other: _Use, sid: str, disk: Disk) -> bool:
-        record = self._lrm.duties.status.services.get(other.sid)
-        if record is None or record.node == self._host.node or record.state in NOT_RUNNING_STATES:
-            return False
-        if other.sid == sid or not isinstance(other.disk, FileSystemDisk):
-            return False
-        # Of two services that both try to start, the one that has used the disk before wins.
-        return record.running or bool(self._get_identity(other.sid, other.disk)) or not self._get_identity(sid, disk)
-
-    def _has_device(self, other: _Use, devices: list[str], identities: set[str]) -> bool:
-        """Whether the other disk is one of these. An equal UUID is not enough, because a copy of a disk has it, too."""
-        name = other.disk.name
-        has_identity = self._get_identity(other.sid, other.disk) in identities
-        if is_unstable(name):  # it may mean anything on this node
-            return has_identity
-        names = [name]
-        if has_identity or name_disk(name) in {name_disk(f"UUID={identity}") for identity in identities}:
-            names += list_devices(other.part.sid, name)
-        return any(is_same_disk(name, device) for name in names for device in devices)
 
     # ---------------------------------------------------------------------------------------------------- learning
 
@@ -277,9 +253,9 @@ class IdentityKeeper(DiskGuard):
         return started.is_part_started(use.part) or (use.part.sid == use.sid and started.has(use.sid))
 
 
-def _require_identity(use: _Use, disk: Disk, expected: str, found: set[str]) -> None:
+def _require_identity(use: _Use, disk: Disk, expected: str, found: set[Identity]) -> None:
     """Raise :class:`ForeignDiskError` if any other identity was found."""
-    for other in sorted(found - {expected}):
+    for other in sorted({identity.uuid for identity in found} - {expected}):
         seen = other or "no UUID"
         text = f"{disk.name} is another disk, with {seen} instead of {expected}"
         advice = "connect the right disk"
@@ -294,7 +270,4 @@ def _list_all_uses(resources: Mapping[str, Resource]) -> list[_Use]:
 
 def _list_uses(sid: str, config: Config) -> Iterator[_Use]:
     with suppress(ServiceError):  # an invalid service is not started
-        for part in list_parts(sid, config):
-            driver = find_driver(part.sid)
-            if issubclass(driver, DiskUser):
-                yield from (_Use(sid, part, disk) for disk in driver.list_disks(part.sid, part.config))
+        yield from (_Use(sid, part, disk) for part, disk in list_part_disks(sid, config))

@@ -46,6 +46,7 @@ from hacore.node.reports.prerequisites import PrerequisiteCollector
 from hacore.node.reports.state_disk import StateDiskWatch
 from hacore.node.runtime.condition_keeper import ConditionKeeper
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
+from hacore.node.runtime.hold_keeper import HoldKeeper, HoldWriter
 from hacore.node.runtime.identity_keeper import IdentityKeeper
 from hacore.node.runtime.lease_messages import LeaseClient
 from hacore.node.runtime.mount_keeper import MountKeeper
@@ -86,16 +87,20 @@ class LrmHost(DaemonHost[Lrm]):
             self.sleeper.check_news,
             require_current=self._require_current,
             finish_job=self.timers.finish_job,
+            write_holds=HoldWriter(node, self.connect_as_node).write,
             mounts=self.mounts,
         )
         self.workers.supervision.outage_s = timing.outage_s
-        self.identities = IdentityKeeper(lrm, self.workers, self.instance, self.connect_as_node)
+        self.identities = IdentityKeeper(lrm, self.workers, self.workers.permits, self.instance, self.connect_as_node)
+        self.holds = HoldKeeper(self.workers, self.workers.permits)
+        self.safety_tasks["record what its services hold"] = self.holds.task
         self.workers.disk_guard = self.identities
         killer = self.killer = ServiceKiller(self.workers)
         self.safety_tasks |= killer.safety_tasks | self.timers.safety_tasks | self.mounts.safety_tasks
         self.conditions: ConditionKeeper | None = None
         if has_systemd() and not self.config.is_local:  # the nodes of a local cluster share one systemd
-            self.conditions = ConditionKeeper(self.workers, self._get_current_duties)
+            is_forbidden = lrm.interlock.ownership.forbids_units
+            self.conditions = ConditionKeeper(self.workers, self._get_current_duties, is_forbidden)
             self.safety_tasks |= self.conditions.safety_tasks
         service_finder = ServiceFinder(self.workers, self.wake)
         copy_finder = CopyFinder(self.workers, self.wake, shares_machine=self.config.is_local)
@@ -204,6 +209,7 @@ class LrmHost(DaemonHost[Lrm]):
             self.mounts.observe(duties)
             self.timers.observe(duties)
             self.identities.observe()
+            self.holds.observe()
             if self.conditions:
                 self.conditions.observe()
             self.cleanup.start_if_due(old_logs.INTERVAL_S)

@@ -45,6 +45,7 @@ from hacore.core.protocol.worker_requests import (
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.part_machine import PartTask
 from hacore.core.supervision.parts import Supervision, Waiting
+from hacore.interlock.holdings import Holdings
 from hacore.interlock.permits import Permits, PermitUse
 from hacore.linux.clock import now_s
 from hacore.linux.error_log import ErrorLog
@@ -129,11 +130,13 @@ class Workers(LocalHost):
         *,
         require_current: Callable[[Iterable[Part]], None] = lambda _: None,
         finish_job: Callable[[Job], None] = lambda _: None,
+        write_holds: Callable[[Holdings], None] = lambda _: None,
         mounts: MountKeeper | None = None,
     ) -> None:
         super().__init__(home, node)
         self.trace, self._emit, self._require_current = trace, emit, require_current
         self._wake, self._finish_job = wake, finish_job
+        self._write_holds = write_holds
         self._mounts = mounts
         self.permits = Permits()
         self._errors = ErrorLog("finish a job", expected=(ServiceError,))
@@ -343,6 +346,9 @@ class Workers(LocalHost):
 
     def require_current(self, parts: Iterable[Part]) -> None:
         self._require_current(parts)
+
+    def write_holds(self, holdings: Holdings, /) -> None:
+        self._write_holds(holdings)
 
     def require_storage(
         self, sid: str, config: Config, holds: Collection[str], part: Part, *, is_started: bool

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 
 from hacore.linux import procfs
@@ -44,16 +45,29 @@ def _find_key(sid: str, home: Path, device: Path) -> str:
     map_uuid = read_attribute(device / "dm/uuid")
     if (device / "partition").exists() or map_uuid.startswith("part"):  # the partitions of a map are maps, too
         uuid = _read_tag(sid, home, f"/dev/{device.name}", "PART_ENTRY_UUID", *_WITHOUT_CONTENT)
-        return f"PARTUUID={uuid}" if uuid else ""
+        # The partition of a copy has the same UUID.
+        return " ".join([f"PARTUUID={uuid}", *_list_keys_below(sid, home, device)]) if uuid else ""
     if map_uuid.startswith("LVM-"):
         return f"LV_UUID={map_uuid.removeprefix('LVM-')}"
     if map_uuid.startswith(("mpath-", "CRYPT-")):  # another node may use the disk below directly
-        keys = (_find_key(sid, home, lower) for lower in list_lower_devices(device))
-        return next(filter(None, keys), "")
+        return next(_list_keys_below(sid, home, device), "")
     if uuid := read_attribute(device / "md/uuid"):
         return f"MD_UUID={uuid}"
+    return _read_disk_key(device)
+
+
+def _read_disk_key(device: Path) -> str:
     wwid = read_attribute(device / "wwid") or read_attribute(device / "device/wwid")  # NVMe, or SCSI
-    return f"WWID={wwid}" if wwid else ""
+    if wwid and not wwid.startswith("t10."):  # QEMU makes that of the disk's slot, which may differ between the nodes
+        return f"WWID={wwid}"
+    if serial := read_attribute(device / "serial"):  # virtio
+        return f"SERIAL={serial}"
+    image = read_attribute(device / "loop/backing_file")
+    return f"IMAGE={image}" if image else ""
+
+
+def _list_keys_below(sid: str, home: Path, device: Path) -> Iterator[str]:
+    return filter(None, (_find_key(sid, home, lower) for lower in list_lower_devices(device)))
 
 
 def _read_tag(sid: str, home: Path, path: str, tag: str, *options: str) -> str:

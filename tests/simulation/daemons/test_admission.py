@@ -4,9 +4,10 @@ from random import Random
 
 import pytest
 
-from hacore.core.documents.document_keys import ADMITTED, RESOURCES
+from hacore.core.documents.document_keys import ADMITTED, HOLDS, RESOURCES
 from hacore.core.documents.resources import Resource
 from hacore.core.manager import admission
+from hacore_lab.sim.interlock_bypass import without_interlock
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds, violates
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -147,7 +148,32 @@ def test_random_writes_during_faults(seed: int) -> None:
     write_at_random(seed)
 
 
-def test_device_is_used_twice_without_the_rule(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def admitting_all(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admission.Holdings, "find_conflict", lambda *_: None)
-    with violates("SingleOwner"):
+
+
+@pytest.mark.usefixtures("admitting_all")
+def test_device_is_used_twice_without_the_rule_and_the_interlock() -> None:
+    with violates("SingleOwner"), without_interlock():
         write_at_random(0)
+
+
+@pytest.mark.usefixtures("admitting_all")
+@pytest.mark.parametrize("seed", list_seeds(60, quick=2))
+def test_interlock_alone_keeps_a_device_with_one_service(seed: int) -> None:
+    write_at_random(seed)
+
+
+@pytest.mark.usefixtures("admitting_all")
+def test_hold_record_follows_its_service_and_passes_on_after_its_stop() -> None:
+    cluster = DiskCluster()
+    revision = cluster.sim.store[HOLDS].revision
+    cluster.write(OTHER, "sda")
+    cluster.assert_devices_stay()
+    cluster.power_off("n1")
+    cluster.wait_for({})
+    cluster.wait_for(FIRST)
+    assert cluster.sim.store[HOLDS].revision == revision
+    cluster.request(OWNER, "stopped")
+    cluster.wait_until(600, lambda: cluster.find_devices() == {OTHER: "sda"})

@@ -354,7 +354,7 @@ from hacore.node.runtime.workers import Workers
 resources = {"unit:it": Resource(node) for node in sys.argv[1:]}
 status = Status(services={"unit:it": ServiceRecord("started", node, "1") for node in sys.argv[1:]})
 duties = NodeDuties("node1", status, resources, LrmStatus("active", 0), Settings())
-keeper = ConditionKeeper(Workers("node1", Path("/run/hacore"), None), lambda: duties)
+keeper = ConditionKeeper(Workers("node1", Path("/run/hacore"), None), lambda: duties, lambda sid: False)
 for task in keeper.safety_tasks.values():
     assert task.finish(now_s() + 600)
 """

@@ -14,7 +14,7 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.disk_records import identities_of
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.document_keys import RESOURCES, machine_key
+from hacore.core.documents.document_keys import OWNERS, RESOURCES, machine_key
 from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.documents.resources import Resource, resources_of
@@ -22,19 +22,24 @@ from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import Config, StartRefusedError
 from hacore.core.operations.service import Service
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.job_requests import Job
+from hacore.core.protocol.job_requests import HoldView, Permit
 from hacore.core.protocol.store_requests import Snapshot
+from hacore.interlock.hold_records import group_by_service, read_holds
+from hacore.interlock.owners import OwnerRecord, Owners, read_owners
+from hacore.interlock.permits import PermitUse
+from hacore.linux.clock import now_s
 from hacore.node.reports.prerequisites import _ServiceCheck
 from hacore.node.runtime import identity_keeper
+from hacore.node.runtime.hold_keeper import HoldKeeper, HoldWriter
 from hacore.node.runtime.identity_keeper import IdentityKeeper
+from hacore.node.runtime.workers import Workers
+from hacore.node.trace.recorder import Trace
 from hacore.services.holds import device_identity, zfs_pool
-from hacore.services.local_host import LocalHost
 from hacore.services.ocf import OcfDriver
 from hacore.services.stable_names import read_number
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
-from tests.support.permits import accept_permit
 from tests.support.processes import attach_loop, read_output
 
 pytestmark = needs("mkfs.ext4", "losetup", "/sbin/blkid", "/dev/loop-control")
@@ -61,9 +66,10 @@ class Site:
     def become(self, node: str, boot: str = "first") -> None:
         """Run a new LRM."""
         (self.path / node).mkdir(exist_ok=True)
-        self.host = LocalHost(self.path / node, node)
+        writer = HoldWriter(node, lambda: self.store)
+        self.host = Workers(node, self.path / node, Trace(self.path / "trace", node, "lrm"), write_holds=writer.write)
         self.lrm = Lrm(node, Timing())
-        self.keeper = IdentityKeeper(self.lrm, self.host, f"{node} {boot}", lambda: self.store)
+        self.keeper = IdentityKeeper(self.lrm, self.host, self.host.permits, f"{node} {boot}", lambda: self.store)
         self.host.disk_guard = self.keeper
 
     def describe(self, name: str, directory: Path | None = None) -> Config:
@@ -95,9 +101,25 @@ class Site:
 
     def start(self, **fields: bool) -> Service:
         service = self.assign(**fields)  # type: ignore[arg-type] # flags
-        service.permit = accept_permit(Job("1", self.sid, "started", {}))
+        service.permit = self.permit()
         service.start_part(service.parts[0])
         return service
+
+    def permit(self) -> PermitUse:
+        """Bring the service's owner record to this node, and give it a permit to start."""
+        stay = self.read().revision
+        self.put_owner(self.sid, OwnerRecord("guarded", self.host.node, since=stay))
+        slots = group_by_service(read_holds(self.read())).get(self.sid, {})
+        return self.host.permits.accept(Permit(self.sid, stay, may_start=True, holds=HoldView(stay, stay, slots)))
+
+    def put_owner(self, sid: str, record: OwnerRecord) -> None:
+        self.store.transact({}, {OWNERS: dump(Owners([], {**read_owners(self.read()).services, sid: record}))})
+
+    def turn_to(self, sid: str, name: str, node: str) -> None:
+        """Continue with another service on another node. The owner record of the first stays guarded."""
+        self.sid = sid
+        self.configure(self.describe(name))
+        self.become(node)
 
     def start_and_stop(self, **fields: bool) -> None:
         service = self.start(**fields)
@@ -187,12 +209,21 @@ def test_outdated_link_that_the_agent_would_follow_is_refused(tmp_path: Path) ->
 
 @BOTH_TYPES
 @in_own_namespaces
-def test_probe_that_hangs_leaves_the_service_running(tmp_path: Path, sid: str) -> None:
+def test_probe_that_hangs_prevents_a_start_but_leaves_a_started_service_running(tmp_path: Path, sid: str) -> None:
     patch = pytest.MonkeyPatch()
     patch.setattr(device_identity, "ANSWER_TIMEOUT_S", 0.5)
     with make_site(tmp_path, sid, STABLE) as site:
         with (site.host.home / f"identity-{read_number(site.own)}.lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
+            site.expect_refusal("timed out")
+            fcntl.flock(lock, fcntl.LOCK_UN)
+            check_start = site.keeper.check_start
+
+            def hang_after_check(*arguments):
+                check_start(*arguments)
+                fcntl.flock(lock, fcntl.LOCK_EX)
+
+            patch.setattr(site.keeper, "check_start", hang_after_check)
             site.start()
             assert [found.state for found in site.assign(running=True).observe()] == ["running"]
             assert site.list_identities() == []
@@ -258,16 +289,48 @@ def test_corrected_name_keeps_the_identity_and_a_changed_one_does_not(tmp_path: 
         assert site.list_identities() == [OTHER_UUID]
 
 
-@pytest.mark.parametrize("name", [f"UUID={OWN_UUID}", "/dev/disk/by-id/alias"])
+@BOTH_TYPES
+@pytest.mark.parametrize("name", [STABLE, f"UUID={OWN_UUID}", "/dev/disk/by-id/alias"])
 @in_own_namespaces
-def test_second_name_of_a_disk_is_refused_while_another_node_has_it(tmp_path: Path, name: str) -> None:
-    with make_site(tmp_path, "disk:shop", STABLE) as site:
+def test_disk_is_refused_under_any_name_while_another_service_may_run(tmp_path: Path, sid: str, name: str) -> None:
+    with make_site(tmp_path, "disk:first", name) as site:
         run_shell(f"ln -s {site.own} /dev/disk/by-id/alias")
-        site.configure(site.describe(name, tmp_path / "first"), "disk:first")
-        site.records["disk:first"] = ServiceRecord("started", "node2", "2", running=True)
-        site.expect_refusal("disk:first", "node2")
-        site.records["disk:first"] = ServiceRecord("stopped", "node2", "2")
         site.start_and_stop()
+        site.turn_to(sid, STABLE, "node2")
+        site.expect_refusal("that disk:first holds")
+        site.put_owner("disk:first", OwnerRecord("free"))
+        site.start_and_stop()
+        site.turn_to("disk:first", name, "node1")
+        site.expect_refusal(f"that {sid} holds")
+
+
+@in_own_namespaces
+def test_disk_of_an_adopted_service_is_recorded_without_a_restart(tmp_path: Path) -> None:
+    with make_site(tmp_path, "disk:first", f"UUID={OWN_UUID}") as site:
+        run_shell(f"mkdir {site.point}; mount {site.own} {site.point}")
+        service = site.assign()
+        service.record_found(service.parts[0])
+        site.permit()
+        keeper = HoldKeeper(site.host, site.host.permits)
+        keeper.observe()
+        assert keeper.task.finish(now_s() + 60)
+        revision = site.read().revision
+        assert (keeper.task.finish(now_s() + 60), site.read().revision) == (True, revision)
+        run_shell(f"umount {site.point}")  # the other node does not see that mount
+        site.turn_to("disk:shop", STABLE, "node2")
+        site.expect_refusal("that disk:first holds")
+
+
+@in_own_namespaces
+def test_disk_that_was_replaced_under_its_name_is_released(tmp_path: Path) -> None:
+    with make_site(tmp_path, "disk:first", STABLE) as site:
+        site.start_and_stop()
+        run_shell(f"dd if={site.own} of={site.other} status=none; ln -sf {site.other} {STABLE}")
+        site.start_and_stop()
+        run_shell(f"ln -s {site.own} /dev/disk/by-id/old")
+        site.turn_to("disk:shop", "/dev/disk/by-id/old", "node2")
+        site.start_and_stop()
+        assert site.list_identities() == [OWN_UUID]
 
 
 @in_own_namespaces
@@ -275,9 +338,7 @@ def test_copy_of_a_disk_may_belong_to_another_service(tmp_path: Path) -> None:
     with make_site(tmp_path, "disk:first", "/dev/disk/by-id/copy") as site:
         run_shell(f"dd if={site.own} of={site.other} status=none; ln -s {site.other} /dev/disk/by-id/copy")
         site.start_and_stop()
-        site.records["disk:first"] = ServiceRecord("started", "node2", "2", running=True)
-        site.sid = "disk:shop"
-        site.configure(site.describe(STABLE))
+        site.turn_to("disk:shop", STABLE, "node2")
         site.start_and_stop()
         assert site.list_identities() == [OWN_UUID]
 

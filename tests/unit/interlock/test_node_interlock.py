@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.protocol.job_requests import CheckEnds, EndOrphans, FindResetReasons, Job, KillServices, Receipt
 from hacore.core.protocol.lease_requests import AskPeers, CollectAgreements, LeaseMessage
 from hacore.core.protocol.round_requests import EmitEvent
@@ -206,6 +207,7 @@ def test_late_release_cannot_free_the_lock_of_a_node_that_guards(site):
 
 def test_kill_includes_what_is_at_risk_and_not_as_safe_to_kill(site, a):
     site.configure({WEB: "a", DB: "a", "proc:ended": "a"})
+    site.put(SETTINGS, {"if_isolated": "kill"})
     a.run().run(DB).stop("proc:ended")
     listed = Job("kill proc:db", DB, "request_stop", {"command": "db"}, is_safe_to_kill=True)
     a.kill(replace(EMPTY_ORDER, jobs=(listed,)))
