@@ -25,6 +25,7 @@ one at a time, in the same order: see :mod:`hacore.core.protocol.tables.power_ta
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
@@ -32,6 +33,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree
@@ -40,8 +42,8 @@ from xml.etree.ElementTree import ParseError
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.redaction import MASK
 from hacore.core.documents.secret_detector import is_secret
+from hacore.core.documents.secret_masks import MASK, mask_secrets
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.reset import (
     BMC_AGENTS,
@@ -508,3 +510,12 @@ def _read_value(value: Any) -> str:
         return read_secret(value["file"])
     except SecretFileError as problem:
         raise PowerError(str(problem)) from None
+
+
+DEVICE_SUFFIX = ".device"
+
+
+def name_device(target: str, device: DeviceSettings) -> str:
+    """Return the name of the file for a device of the node ``target``. It begins with that node and an @."""
+    digest = sha256(json.dumps(mask_secrets(dict(device)), sort_keys=True).encode()).hexdigest()
+    return f"{target}@{digest[:16]}{DEVICE_SUFFIX}"

@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeAlias
 
-from hacore.core.documents.node_reports import Link, ReplicaReport
+from hacore.core.documents.replica_records import Link, ReplicaReport
 from hacore.core.evidence.observations import Observations, PendingStart, Report
 from hacore.core.operations.driver import (
     Config,

@@ -18,8 +18,8 @@ from urllib.parse import quote, quote_plus
 
 from msgspec.structs import replace
 
-from hacore.core.documents.redaction import MASK
 from hacore.core.documents.secret_detector import find_inner_secrets, find_secret_arguments, is_secret
+from hacore.core.documents.secret_masks import MASK
 from hacore.core.operations.driver import Config
 from hacore.core.protocol.reasons import Reason
 from hacore.linux.file_access import SecretFileError, read_head, read_secret

@@ -14,7 +14,7 @@ from math import inf
 
 from msgspec import Struct
 
-from hacore.core.documents.node_reports import Link, ReplicaReport
+from hacore.core.documents.replica_records import Link, ReplicaReport
 from hacore_lab.sim.node_state import Node, SimProcess
 
 

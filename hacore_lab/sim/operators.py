@@ -7,11 +7,10 @@ from typing import Any, Protocol
 
 from hacore.core.documents.document_codec import dump, parse
 from hacore.core.documents.document_keys import COMMANDS, MEMBERS, RESOURCES, STATUS
-from hacore.core.documents.instructions import parse_instruction
+from hacore.core.documents.instructions import append_command, parse_instruction
 from hacore.core.documents.operator_documents import Commands
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.unowned import add_dismissals, unowned_of
-from hacore.core.manager import commands
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.interlock.locks import MANAGER_LOCK_KEY, agent_lock_key
@@ -65,7 +64,7 @@ class Operator:
 
     def queue_command(self, text: str) -> None:
         queue = parse(self.sim.store[COMMANDS], Commands, COMMANDS)
-        self.sim.write(COMMANDS, dump(commands.append(queue, parse_instruction(text))))
+        self.sim.write(COMMANDS, dump(append_command(queue, parse_instruction(text))))
 
     def confirm_off(self, node: str) -> None:
         """Confirm to the master that this node is off. The node must be off."""

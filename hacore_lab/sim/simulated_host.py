@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from hacore.core.daemons import replica_runs
 from hacore.core.daemons.replica_runs import RETRY_S, AwaitRetry
 from hacore.core.documents.lrm_status import STALE_LOCKS
-from hacore.core.documents.node_reports import read_current
+from hacore.core.documents.replica_records import read_current
 from hacore.core.errors import RefusedError
 from hacore.core.evidence import verdicts
 from hacore.core.evidence.observations import (

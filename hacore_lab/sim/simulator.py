@@ -34,8 +34,9 @@ from hacore.core.documents.document_keys import FORMAT_KEY, MEMBERS, RESOURCES, 
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack, checked_entry
 from hacore.core.documents.stored_format import StoredFormat
+from hacore.core.documents.timing_records import timing_key
 from hacore.core.manager.commands import end_shutdown
-from hacore.core.manager.node_lifecycle import TimingChange, timing_key
+from hacore.core.manager.node_lifecycle import TimingChange
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.requests import JSON, Request

@@ -21,9 +21,9 @@ from hacore.core.documents.findings_report import (
 from hacore.core.documents.lrm_status import JobWait
 from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.shape import ETCD_KEY
+from hacore.core.documents.timing_records import timing_key
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.findings.codes import Finding, WarningCode
-from hacore.core.manager.node_lifecycle import timing_key
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import WHOLE
 from hacore.core.protocol.store_requests import Document, Snapshot

@@ -33,9 +33,10 @@ from hacore.admin.api.file_words import (
 from hacore.admin.api.service_configs import validate
 from hacore.core.documents.memory_sizes import parse_memory
 from hacore.core.documents.migrations import migrate_file
-from hacore.core.documents.redaction import MASK, find_masks
+from hacore.core.documents.redaction import find_masks
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import CheckOfNode, NodeCheck, ResourceAffinity, Rule
+from hacore.core.documents.secret_masks import MASK
 from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON

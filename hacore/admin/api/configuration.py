@@ -40,21 +40,20 @@ from hacore.core.documents.document_keys import (
     STATUS,
     UPDATE,
 )
-from hacore.core.documents.instructions import DrainNode, ResumeNode, list_instructions
+from hacore.core.documents.instructions import DrainNode, ResumeNode, append_command, list_instructions
 from hacore.core.documents.load_figures import dynamic_stats_of, static_stats_of
 from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.needed_mounts import follow_services
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.operator_documents import commands_of, update_of
-from hacore.core.documents.redaction import MASK
 from hacore.core.documents.resources import Admitted, admitted_of, resources_of
 from hacore.core.documents.rule_edits import drop_services
 from hacore.core.documents.rules import rules_of
+from hacore.core.documents.secret_masks import MASK
 from hacore.core.documents.settings_document import FenceDevice, settings_of
 from hacore.core.documents.validation import find_invalid_parts, leave_out_invalid
 from hacore.core.errors import RefusedError
 from hacore.core.findings.codes import Finding
-from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import (
     Plan,
     assign_first_nodes,
@@ -204,7 +203,7 @@ class Draft(Configuration):
         pending = commands_of(self.snapshot)
         is_drain_queued = DrainNode(node) in list_instructions(pending.queue)
         if is_drain_queued or node in status_of(self.snapshot).maintenance:
-            self._cleanup[COMMANDS] = dump(append(pending, ResumeNode(node), time_of_day_s()))
+            self._cleanup[COMMANDS] = dump(append_command(pending, ResumeNode(node), time_of_day_s()))
 
     def forget_figures(self) -> None:
         """Drop the sizes and the usage that operators have written for the nodes and services that are removed."""

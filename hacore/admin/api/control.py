@@ -37,6 +37,7 @@ from hacore.core.documents.instructions import (
     MoveInstruction,
     RelocateService,
     ResumeNode,
+    append_command,
     list_instructions,
 )
 from hacore.core.documents.manager_status import status_of
@@ -411,7 +412,7 @@ class Controller(StoreConnection):
             is_repeated = bool(current.queue) and current.queue[-1].text == instruction.text
             if is_repeated:
                 return {COMMANDS: current}
-            return {COMMANDS: commands.append(current, instruction, time_of_day_s())}
+            return {COMMANDS: append_command(current, instruction, time_of_day_s())}
 
         queued = update_all(self.store, append, prefix=COMMANDS)[COMMANDS].queue[-1]
         goal = partial(goals.reach_all, [partial(goals.process_command, queued.id), *awaited])
@@ -492,7 +493,7 @@ def plan_command(snapshot: Snapshot, instruction: Instruction) -> Plan:
     from hacore.core.manager.dry_run import plan, with_documents
 
     def append(settled: Snapshot) -> Snapshot:
-        return with_documents(settled, {COMMANDS: dump(commands.append(commands_of(settled), instruction))})
+        return with_documents(settled, {COMMANDS: dump(append_command(commands_of(settled), instruction))})
 
     return plan(snapshot, append, describe=describe_service)
 

@@ -21,10 +21,10 @@ from hacore.core.documents.disk_names import is_unstable, split_disk
 from hacore.core.documents.findings_report import are_disk_names_missing, read_stable_names
 from hacore.core.documents.hold_names import STORAGE_KINDS, MountName, select_holds
 from hacore.core.documents.names import join_names
-from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.rule_compiler import compile_rules
 from hacore.core.documents.rule_index import group_pairs, list_successions, select_rules
 from hacore.core.documents.rules import StartOrder
+from hacore.core.documents.secret_masks import mask_secrets
 from hacore.core.errors import RefusedError
 from hacore.core.operations.driver import Part, ServiceError
 

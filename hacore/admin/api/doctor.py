@@ -25,7 +25,7 @@ from hacore.core.documents.settings_document import Settings, settings_of
 from hacore.core.findings.codes import Finding, WarningCode
 from hacore.core.findings.phrases import join_texts
 from hacore.core.manager.dry_run import with_documents
-from hacore.core.manager.node_lifecycle import Registration, advise_refused_machine
+from hacore.core.membership.registration import Registration, advise_refused_machine
 from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.store_requests import Snapshot, Unavailable
@@ -37,7 +37,7 @@ from hacore.node.reports.prerequisites import check_all
 from hacore.node.runtime.joining import identify_machine
 from hacore.node.stores import Store, StoreError
 from hacore.node.trace.format import HARDWARE_EVENTS_FILE
-from hacore.services.holds import list_autostarts
+from hacore.services.holds.autostarts import list_autostarts
 from hacore.services.local_host import open_service
 
 WRITE_PROBES = 5

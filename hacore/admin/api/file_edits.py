@@ -40,10 +40,11 @@ from hacore.admin.explain.request_findings import warn_of_other_nodes
 from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.names import join_names
 from hacore.core.documents.node_reports import sizes_of
-from hacore.core.documents.redaction import find_masks, mask_secrets
+from hacore.core.documents.redaction import find_masks
 from hacore.core.documents.resources import SERVICE_SETTINGS, Resource
 from hacore.core.documents.rule_edits import drop_services, keep_nodes, list_named_nodes, list_named_services
 from hacore.core.documents.rules import Rule, StartOrder
+from hacore.core.documents.secret_masks import mask_secrets
 from hacore.core.documents.stored_format import convert_snapshot
 from hacore.core.errors import OperationFailedError, RefusedError, WaitTimeoutError
 from hacore.core.protocol.requests import JSON

@@ -25,9 +25,9 @@ from hacore.admin.explain.vocabulary import REQUEST_WORDS
 from hacore.core.documents.attachments import drop_attachments
 from hacore.core.documents.checks import Check
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.resources import SERVICE_SETTINGS
 from hacore.core.documents.rules import UNIT_TYPES, CheckOfNode, NodeCheck, Rule
+from hacore.core.documents.secret_masks import mask_secrets
 from hacore.core.documents.time_units import format_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON

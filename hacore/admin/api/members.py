@@ -22,8 +22,8 @@ from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import etcd_urls_of, find_host
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.findings.codes import Finding, refuse_failures
-from hacore.core.manager.node_lifecycle import MachineBoot, Registration, machine_of
 from hacore.core.membership.machine_requests import RemoveEtcdMember
+from hacore.core.membership.registration import MachineBoot, Registration, machine_of
 from hacore.core.membership.shape_changes import remove_voter
 from hacore.interlock.locks import agent_lock_key
 from hacore.node.config.directory import read_node_names, read_settings, timing_of

@@ -28,8 +28,8 @@ from hacore.admin.machine.first_documents import check_timing_names
 from hacore.core.documents.document_catalog import Repair, find_entry
 from hacore.core.documents.document_keys import DYNAMIC_STATS, RESOURCES, SETTINGS, STATIC_STATS, STATUS
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES, status_of
-from hacore.core.documents.node_reports import ReplicaRecord, read_current, record_key
 from hacore.core.documents.redaction import mask_document, refuse_masks
+from hacore.core.documents.replica_records import ReplicaRecord, read_current, record_key
 from hacore.core.documents.stored_format import has_present_format
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.errors import OUTAGE_ADVICE, InvalidInputError, NotFoundError, RefusedError, StoreUnavailableError

@@ -52,8 +52,8 @@ from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.names import check_node, check_sid, join_names
 from hacore.core.documents.node_reports import reports_on_new_service
 from hacore.core.documents.operator_documents import dismissed_of
-from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.resources import Resource, ServiceConfig, resources_of
+from hacore.core.documents.secret_masks import mask_secrets
 from hacore.core.documents.stored_format import list_outdated_nodes
 from hacore.core.documents.unowned import add_dismissals, dismiss_autostarts, list_unowned_autostarts, unowned_of
 from hacore.core.errors import NotFoundError, OperationFailedError, RefusedError, WaitTimeoutError

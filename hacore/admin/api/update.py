@@ -28,7 +28,7 @@ from hacore.admin.api.store_access import Report, connect_store, describe_servic
 from hacore.admin.machine.processes import lock_holder_pid
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import STATUS, UPDATE
-from hacore.core.documents.lrm_status import CheckReport
+from hacore.core.documents.lrm_status import CheckReport, has_released_lock
 from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.operator_documents import Update, update_of
 from hacore.core.documents.stored_format import explain_unsupported_nodes, has_present_format
@@ -42,7 +42,7 @@ from hacore.core.errors import (
 )
 from hacore.core.manager.dry_run import settle, with_documents
 from hacore.core.manager.node_checks import read_checks
-from hacore.core.manager.node_lifecycle import explain_upgrade_wait, first_difference, has_released_lock, refusal_reason
+from hacore.core.manager.node_lifecycle import explain_upgrade_wait, first_difference, refusal_reason
 from hacore.core.protocol import previous_release
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.store_requests import Committed, Document, Snapshot, Unavailable

@@ -37,7 +37,7 @@ from hacore.admin.cli.plan_commands import report_change
 from hacore.admin.cli.results import Change
 from hacore.admin.cli.timing_commands import format_timing_summary
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.redaction import mask_secrets
+from hacore.core.documents.secret_masks import mask_secrets
 from hacore.core.documents.settings_document import Secret
 from hacore.core.errors import OperationFailedError, StoreUnavailableError, WaitTimeoutError
 from hacore.linux.clock import now_s

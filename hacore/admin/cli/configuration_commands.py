@@ -59,8 +59,8 @@ from hacore.admin.cli.results import Change
 from hacore.admin.cli.service_commands import rule_option, split_names
 from hacore.admin.cli.terminal import use_utf8_output
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rule_text import describe_rule
+from hacore.core.documents.secret_masks import MASK
 from hacore.core.errors import HacoreError, InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
 

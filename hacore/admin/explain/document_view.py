@@ -24,16 +24,10 @@ from hacore.core.documents.document_keys import PAIR_KEY, RESOURCES, SETTINGS, l
 from hacore.core.documents.lrm_status import LrmStatus, lrm_of
 from hacore.core.documents.manager_status import Status, status_of
 from hacore.core.documents.node_list import node_names_of
-from hacore.core.documents.node_reports import (
-    BOOT_STARTERS_REPORT,
-    COPIES_REPORT,
-    REPLICAS_REPORT,
-    ReplicaReport,
-    describe_defects,
-    read_current,
-)
+from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT, COPIES_REPORT, REPLICAS_REPORT, describe_defects
 from hacore.core.documents.operator_documents import Command
 from hacore.core.documents.progress import is_stalled, read_progress
+from hacore.core.documents.replica_records import ReplicaReport, read_current
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rule_index import close_transitively
 from hacore.core.documents.service_facts import Describer
@@ -43,7 +37,7 @@ from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.findings.phrases import Remedy, advise_command
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_checks import NO_REPORT
-from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines
+from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.placement.filters import Rejection
 from hacore.core.manager.queries import (
     find_blocked_services,
@@ -54,6 +48,7 @@ from hacore.core.manager.queries import (
 from hacore.core.manager.remedies import explain_quorum_cost
 from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.standbys import Standby
+from hacore.core.membership.registration import find_refused_machines
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.reasons import Reason

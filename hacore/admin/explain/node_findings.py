@@ -31,7 +31,7 @@ from hacore.core.evidence.reset import explain_uncovered_crash
 from hacore.core.findings.codes import Finding, Findings, WarningCode
 from hacore.core.findings.phrases import Remedy, advise_command, join_remedies
 from hacore.core.findings.traits import Source
-from hacore.core.manager.node_lifecycle import advise_refused_machine
+from hacore.core.membership.registration import advise_refused_machine
 from hacore.core.protocol.heartbeats import has_departed, is_switched_off
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.tables.service_table import SERVICE

@@ -35,7 +35,7 @@ from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.unowned import list_unowned_autostarts
 from hacore.core.findings.codes import Finding, Findings, WarningCode
 from hacore.core.findings.phrases import IF_OWN_ETCD, Remedy, advise_command, join_remedies
-from hacore.core.manager.node_lifecycle import machine_of
+from hacore.core.membership.registration import machine_of
 from hacore.core.protocol.job_requests import Facility
 from hacore.core.protocol.store_requests import Snapshot
 

@@ -21,8 +21,8 @@ from hacore.core.documents.node_reports import (
     reports_on_new_service,
     summarize_health,
 )
-from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.resources import Resource
+from hacore.core.documents.secret_masks import mask_secrets
 from hacore.core.findings.codes import Finding
 from hacore.core.manager.placement.filters import ROOM, get_reason
 from hacore.core.manager.queries import (

@@ -8,9 +8,7 @@ from typing import Literal
 from msgspec import Struct
 
 from hacore.core.documents.lrm_status import JobWait
-from hacore.core.documents.node_reports import (
-    ReplicaReport,
-)
+from hacore.core.documents.replica_records import ReplicaReport
 from hacore.core.findings.phrases import join_texts
 from hacore.core.protocol.service_results import Busy
 

@@ -19,8 +19,8 @@ from msgspec import Struct, field
 from hacore.admin.api.limits import MAX_SERVICES
 from hacore.admin.importing.remarks import Origin
 from hacore.admin.importing.translation import Element, MalformedSourceError, Translation
-from hacore.core.documents.redaction import MASK
 from hacore.core.documents.secret_detector import is_secret
+from hacore.core.documents.secret_masks import MASK
 from hacore.core.protocol.requests import JSON
 
 INFINITY = 1_000_000

@@ -5,8 +5,8 @@ from __future__ import annotations
 import posixpath
 
 from hacore.admin.importing.cib_model import Primitive
-from hacore.core.documents.redaction import MASK
 from hacore.core.documents.secret_detector import is_secret
+from hacore.core.documents.secret_masks import MASK
 from hacore.services.systemd import name_mount_unit
 
 NETWORK_FILE_SYSTEMS = {"nfs", "nfs4", "ceph", "cephfs", "glusterfs", "cifs", "smbfs", "smb3", "lustre"}

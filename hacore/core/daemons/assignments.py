@@ -26,8 +26,6 @@ from hacore.core.protocol.job_requests import Job, Purpose
 from hacore.core.protocol.service_results import WHOLE
 from hacore.core.protocol.tables import INACTIVE_STATES, UNFREEZABLE_STATES
 
-MAX_PROBES = 4
-"""How many routine probes, or searches for second copies, run at the same time."""
 MAX_CHECKS = 256
 """How many checks may have a worker. The host lets them wait for their turn, so that they need no rounds."""
 _STATES_WITHOUT_JOB = frozenset({"recovery", "fence", "freeze", "request_start", UNREADABLE})

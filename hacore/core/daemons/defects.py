@@ -12,12 +12,11 @@ from collections.abc import Container, Iterable, Mapping
 from msgspec import Struct
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.lrm_status import is_from_this_boot, lrm_of
+from hacore.core.documents.lrm_status import has_released_lock, is_from_this_boot, lrm_of
 from hacore.core.documents.manager_status import Status, status_summary_of
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANG, HANGS_REPORT, describe_hang
 from hacore.core.documents.progress import describe_stall, is_stalled, mark_key, name_stall, progress_key, read_progress
 from hacore.core.documents.settings_document import settings_of
-from hacore.core.manager.node_lifecycle import has_released_lock
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import Facility, HangNotice, HangSubject, Notice, Outcome, ServiceNews
 from hacore.core.protocol.requests import JSON

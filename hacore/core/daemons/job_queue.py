@@ -7,14 +7,14 @@ from math import inf
 
 from msgspec.structs import replace
 
-from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, is_check, needs_monitoring
+from hacore.core.daemons.assignments import NodeDuties, is_check, needs_monitoring
 from hacore.core.daemons.gate import Gate, GateTurn
 from hacore.core.daemons.local_checks import NodeChecks
 from hacore.core.daemons.local_service import LocalService, LocalServices
 from hacore.core.daemons.shutdown import ShutdownStops
 from hacore.core.documents.checks import is_ready
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.job_requests import ExitNotice, Job, Outcome, Purpose, ServiceNews
+from hacore.core.protocol.job_requests import MAX_PROBES, ExitNotice, Job, Outcome, Purpose, ServiceNews
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables.gate_table import GATE
 

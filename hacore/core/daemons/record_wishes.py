@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Set as AbstractSet
 from math import inf
 
-from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties
+from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.local_service import LocalServices
-from hacore.core.protocol.job_requests import Job
+from hacore.core.protocol.job_requests import MAX_PROBES, Job
 from hacore.core.protocol.requests import RequestGenerator
 from hacore.interlock.node_interlock import NodeInterlock
 from hacore.interlock.records import Wishes

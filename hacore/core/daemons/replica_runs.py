@@ -12,7 +12,7 @@ from math import inf
 from typing import ClassVar
 
 from hacore.core.documents.document_keys import STATUS
-from hacore.core.documents.node_reports import (
+from hacore.core.documents.replica_records import (
     ReplicaReport,
     describe_outdated_replica,
     explain_foreign_use,

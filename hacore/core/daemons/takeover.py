@@ -11,15 +11,14 @@ from msgspec.structs import replace
 
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import COMMANDS
-from hacore.core.documents.instructions import ConfirmOff
+from hacore.core.documents.instructions import ConfirmOff, append_command
 from hacore.core.documents.manager_status import status_of
 from hacore.core.documents.node_list import node_names_of
-from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.operator_documents import commands_of
+from hacore.core.documents.replica_records import record_key
 from hacore.core.documents.settings_document import FenceDevice, settings_of
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.reset import find_switch_time_s
-from hacore.core.manager import commands
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.heartbeats import DEPARTED, SWITCHED_OFF, has_departed, heartbeat_key
 from hacore.core.protocol.requests import JSON, Request, RequestGenerator, ask
@@ -302,7 +301,7 @@ def confirm_others_off(unchecked: Snapshot, node: str) -> dict[str, JSON]:
     queue = commands_of(snapshot)
     for other in sorted({*node_names_of(snapshot)} - {node}):
         revision = snapshot[agent_lock_key(other)].revision
-        queue = commands.append(queue, ConfirmOff(other, revision))
+        queue = append_command(queue, ConfirmOff(other, revision))
         # A master that restarts forgets the command. Without this report, a lock that lists only its owner would stay.
         writes[expiry_key(other)] = {other: revision}
         writes[heartbeat_key(other)] = {DEPARTED: True, SWITCHED_OFF: True}

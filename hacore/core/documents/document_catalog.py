@@ -41,11 +41,12 @@ from hacore.core.documents.load_figures import DynamicStats, StaticStats
 from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import Status
 from hacore.core.documents.needed_mounts import NEEDED_MOUNTS, NeededMounts
-from hacore.core.documents.node_reports import Lifetime, NodeReport, ReplicaRecord, record_key
+from hacore.core.documents.node_reports import Lifetime, NodeReport
 from hacore.core.documents.notices import NOTICES, Notices
 from hacore.core.documents.operator_documents import Commands, Update
 from hacore.core.documents.power_cuts import PowerCut, power_cut_key
 from hacore.core.documents.progress import LastRound, mark_key, progress_key
+from hacore.core.documents.replica_records import ReplicaRecord, record_key
 from hacore.core.documents.resources import Admitted, Resource
 from hacore.core.documents.rules import Rule
 from hacore.core.documents.settings_document import Settings

@@ -7,6 +7,8 @@ and their power may return. So both commands raise the generation; nothing else 
 
 from __future__ import annotations
 
+from typing import Literal, TypeAlias
+
 from msgspec import Struct
 
 from hacore.core.documents.document_codec import read_if_valid
@@ -16,6 +18,9 @@ from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Snapshot
 
 GENERATION_KEY = "generation"
+LOST_MACHINES = "lost/"
+"""Begins the key of the report in which a node lists the machines that have returned unjoined."""
+LostMachine: TypeAlias = Literal["powered", "serving"]
 GENERATION_FILE = "/etc/hacore/generation"
 """The generation of the store that this machine has joined, or a higher one that it has met since. Absent for 0."""
 OUTDATED_FILE = "/etc/etcd/outdated"

@@ -13,7 +13,7 @@ from typing import TypeAlias, get_args
 from msgspec.structs import astuple
 
 from hacore.core.documents.names import check_node, check_sid
-from hacore.core.documents.operator_documents import Command
+from hacore.core.documents.operator_documents import Command, Commands
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.immutable import Immutable
 
@@ -173,3 +173,10 @@ def list_instructions(commands: Iterable[Command]) -> list[Instruction]:
     """Return the instructions of these commands, without the malformed ones, which the master will refuse."""
     found = (find_instruction(command.text) for command in commands)
     return [instruction for instruction in found if instruction is not None]
+
+
+def append_command(queue: Commands, instruction: Instruction, queued_at_s: float | None = None) -> Commands:
+    """Return the queue with one more command. Raises CommandError or InvalidNameError for an invalid argument."""
+    checked = parse_instruction(instruction.text)
+    last = queue.last_id + 1
+    return Commands(last, [*queue.queue, Command(last, checked.text, queued_at_s)])

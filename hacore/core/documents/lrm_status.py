@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from hacore.core.documents.document_codec import parse
 from hacore.core.documents.document_keys import lrm_key, machine_key
-from hacore.core.documents.manager_status import CrashLoop, list_obsolete_services
+from hacore.core.documents.manager_status import CrashLoop, list_obsolete_services, status_of
 from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.service_results import NO_HOLDS, Busy, Health, HoldsReport, Problem, StopKill
 from hacore.core.protocol.store_requests import Snapshot
@@ -205,3 +205,17 @@ def reason_entry(request_id: str) -> str:
 def advice_entry(request_id: str) -> str:
     """The entry of a presence document that has the advice of that reason."""
     return f"{request_id} advice"
+
+
+def has_released_lock(snapshot: Snapshot, node: str) -> bool:
+    """Whether an LRM that exited had released its node: it closes the watchdog first, and frees the lock last."""
+    return agent_lock_of(snapshot, node).owner != node
+
+
+def may_run_services(snapshot: Snapshot, node: str) -> bool:
+    """Whether the node holds its lock, or has a frozen service whose stop it has not reported."""
+    lrm = lrm_of(snapshot, node)
+    return not has_released_lock(snapshot, node) or any(
+        (record.node, record.state) == (node, "freeze") and lrm.get_answer(record.request_id).result != "success"
+        for record in status_of(snapshot).services.values()
+    )

@@ -218,7 +218,7 @@ class Status(Struct, omit_defaults=True):
     """The nodes that have not returned since the last shutdown ended, and may still be booting."""
     replicas: dict[str, list[str]] = {}
     """By service: the names of its replicated data, for readers without drivers. See
-    hacore.core.documents.node_reports."""
+    hacore.core.documents.replica_records."""
     required_runs: dict[str, dict[str, str]] = {}
     """By required service that runs: its ``ServiceReport.start_id`` by node. See hacore.core.manager.dependencies."""
     dependent_stops: dict[str, str] = {}

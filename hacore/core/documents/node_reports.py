@@ -5,28 +5,20 @@ checks, hangs and defects with its heartbeat, because it acts on them itself. Co
 :mod:`hacore.node.reports.collectors`. A report has a key of its own only if a daemon decides on it, or writes it. All
 that only operators read is in one report: see :mod:`hacore.core.documents.findings_report`.
 
-Two more documents are read here:
-
-    replica/record/NAME    the nodes whose replica is current: see :mod:`hacore.core.protocol.tables.replica_table`
-    lrm/NODE               among other things, why a service does not run or cannot be monitored
-
-Replicated data is something that a service uses exclusively, with a replica on each of two nodes. Its record is named
-after the data, so it survives when the service is removed or regrouped.
+The document ``lrm/NODE`` is also read here, because it shows why a service does not run or cannot be monitored.
 """
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 from enum import Enum
-from typing import Annotated, Any, Generic, Literal, TypeAlias, TypeVar, cast, get_origin
+from typing import Any, Generic, TypeVar, cast, get_origin
 
-import msgspec
 from msgspec import Struct, field
 
 from hacore.core.documents.checks import HEALTHY, STARTING, UNHEALTHY, UNKNOWN
-from hacore.core.documents.document_codec import convert, dump, read_if_valid
-from hacore.core.documents.document_keys import STATUS
+from hacore.core.documents.document_codec import convert, dump
+from hacore.core.documents.generation import LOST_MACHINES, LostMachine
 from hacore.core.documents.load_figures import (
     Capacity,
     DynamicStats,
@@ -45,7 +37,6 @@ from hacore.core.documents.lrm_status import (
     reason_entry,
 )
 from hacore.core.documents.manager_status import (
-    NOT_RUNNING_STATES,
     ServiceRecord,
     Status,
     drop_entries,
@@ -53,6 +44,7 @@ from hacore.core.documents.manager_status import (
 )
 from hacore.core.documents.memory_sizes import parse_memory
 from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.replica_records import ReplicaReport
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import FenceDevice, settings_of
 from hacore.core.protocol.job_requests import Facility, HangingJob, HangSubject
@@ -157,30 +149,6 @@ class LoadReport(Struct, omit_defaults=True):
             return old is not new
         shares = abs(new.cpu - old.cpu) / self.size.maxcpu, abs(new.mem - old.mem) / self.size.maxmem
         return max(shares) >= SIGNIFICANT_SHARE
-
-
-Link: TypeAlias = Literal["connected", "resyncing", "disconnected", "standalone", "split_brain", "down"]
-
-
-class ReplicaReport(Struct, frozen=True):
-    """One node's view of replicated data, read from its device."""
-
-    name: str
-    """One of the service's exclusive uses, such as ``drbd:r0``. It must not be secret."""
-    nodes: tuple[str, ...]
-    """The nodes that have a replica, from the device's configuration."""
-    is_primary: bool
-    link: Link
-    is_current: bool
-    """Whether the device regards this node's disk as up to date."""
-    is_peer_current: bool
-    """Whether the peer is connected, and its disk is up to date."""
-    is_suspended: bool = False
-    """Whether reads and writes wait."""
-    synced_percent: int | None = None
-    """The progress of a resynchronisation."""
-    risk: str = ""
-    """How the device's configuration can lose data, and how to fix that."""
 
 
 class Lack(Struct, frozen=True):
@@ -290,8 +258,7 @@ LOAD_REPORT = NodeReport[LoadReport | None]("stats/nodes/", LoadReport)
 """The sizes and the usage of the node and its services. Figures that an operator wrote take precedence."""
 REPLICAS_REPORT = NodeReport("replica/node/", dict[str, ReplicaReport | str], may_quote=True)
 """For operators, by name: the node's view of a replica, or why it cannot inspect the device."""
-LostMachine: TypeAlias = Literal["powered", "serving"]
-LOST_MACHINES_REPORT = NodeReport("lost/", dict[str, LostMachine])
+LOST_MACHINES_REPORT = NodeReport(LOST_MACHINES, dict[str, LostMachine])
 """Written by the CRM: the machines that `recover` or `restore` has left behind, and that have returned unjoined."""
 TASK_REPORTS = {daemon: NodeReport(f"tasks/{daemon}/", dict[str, str]) for daemon in ("crm", "lrm")}
 """Each daemon's failing background tasks that safety needs, by their purpose: the type of the exception."""
@@ -376,51 +343,6 @@ def has_outdated_report(snapshot: Snapshot, records: Mapping[str, ServiceRecord]
         if record.node in expected and (is_active(record) or is_arriving):
             expected[record.node].add(sid)
     return any(sids != reports[node].service_usages.keys() for node, sids in expected.items())
-
-
-class ReplicaRecord(Struct):
-    """The nodes that have all confirmed writes. Any other is outdated, so a misspelt name cannot defeat the record."""
-
-    current: Annotated[list[str], msgspec.Meta(min_length=1)]
-
-
-def record_key(name: str) -> str:
-    return f"replica/record/{name}"
-
-
-def read_current(snapshot: Snapshot, name: str) -> list[str] | None:
-    """Return the nodes with a current replica: none if the record is damaged; None, meaning all, without a record."""
-    if record := read_if_valid(snapshot, record_key(name), ReplicaRecord):
-        return sorted(record.current)
-    return [] if snapshot[record_key(name)].revision else None
-
-
-def describe_outdated_replica(name: str, current: list[str] | None, node: str) -> str:
-    """Return why the node must not use the data; "" if it may."""
-    if current is None or node in current:
-        return ""
-    if not current:
-        return f"the record of {name} is damaged; run `{advise_acceptance(name)}` for the node with the newest data"
-    return f"{node} has no current replica of {name}, which is on {' and '.join(current)}"
-
-
-def advise_acceptance(name: str) -> str:
-    return f"hacore node accept-loss {shlex.quote(name)} NODE"
-
-
-def explain_foreign_use(snapshot: Snapshot, name: str, node: str) -> str:
-    """Return why another node needs the data; "" if none does.
-
-    An invalid status must not suspend a healthy service. Nor must a new service, which may run on any node.
-    """
-    status = read_if_valid(snapshot, STATUS, Status)
-    if not status or status.disarm:
-        return ""
-    for sid, record in status.services.items():
-        is_foreign = record.state not in {*NOT_RUNNING_STATES, "new"} and record.node != node
-        if name in status.replicas.get(sid, ()) and (is_foreign or record.state in {"fence", "recovery"}):
-            return f"{sid} uses {name}, and may still run on {record.node}; see `hacore why {sid}`"
-    return ""
 
 
 class ServiceProblem(Struct, frozen=True):

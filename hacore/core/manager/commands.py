@@ -1,4 +1,4 @@
-"""Operators' commands: how they enter the queue, and how the master executes them.
+"""Operators' commands: how the master executes those in the queue.
 
 In a shutdown of the whole cluster, the master treats the services as disabled, in the reverse of their start order.
 Their configuration does not change, and a disabled service is not recovered. So when the shutdown ends, each service
@@ -24,13 +24,13 @@ from hacore.core.documents.instructions import (
     DrainNode,
     EndShutdown,
     FenceNode,
-    Instruction,
     MigrateService,
     MoveInstruction,
     RelocateService,
     ResumeNode,
     ServiceInstruction,
     StopService,
+    append_command,
     list_instructions,
     parse_instruction,
 )
@@ -102,15 +102,8 @@ def end_shutdown(unchecked: Snapshot) -> Transact | None:
     snapshot = leave_out_invalid(unchecked)
     if not is_shutdown_requested(snapshot):
         return None
-    queue = append(commands_of(snapshot), EndShutdown())
+    queue = append_command(commands_of(snapshot), EndShutdown())
     return Transact({COMMANDS: unchecked[COMMANDS].revision}, {COMMANDS: dump(queue)})
-
-
-def append(queue: Commands, instruction: Instruction, queued_at_s: float | None = None) -> Commands:
-    """Return the queue with one more command. Raises CommandError or InvalidNameError for an invalid argument."""
-    checked = parse_instruction(instruction.text)
-    last = queue.last_id + 1
-    return Commands(last, [*queue.queue, Command(last, checked.text, queued_at_s)])
 
 
 def drain(round_state: RoundState) -> None:

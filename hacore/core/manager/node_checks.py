@@ -28,14 +28,8 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.lrm_status import CheckReport
 from hacore.core.documents.manager_status import NodeFailure, Status, status_summary_of
 from hacore.core.documents.node_list import node_names_of
-from hacore.core.documents.node_reports import (
-    CHECKS_REPORT,
-    NetworkReach,
-    advise_acceptance,
-    describe_defects,
-    describe_outdated_replica,
-    read_current,
-)
+from hacore.core.documents.node_reports import CHECKS_REPORT, NetworkReach, describe_defects
+from hacore.core.documents.replica_records import advise_acceptance, describe_outdated_replica, read_current
 from hacore.core.documents.rule_compiler import compile_rules
 from hacore.core.documents.rules import rules_of
 from hacore.core.protocol.requests import JSON

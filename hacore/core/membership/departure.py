@@ -13,12 +13,12 @@ from typing import Any
 
 from hacore.core.daemons.takeover import CheckVote, Takeover
 from hacore.core.documents.document_keys import PAIR_KEY, PEERS
+from hacore.core.documents.lrm_status import may_run_services
 from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
 from hacore.core.documents.shape import find_host
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, StoreError
 from hacore.core.evidence.observations import EtcdMember
-from hacore.core.manager.node_lifecycle import may_run_services
 from hacore.core.membership import etcd_member
 from hacore.core.membership.etcd_member import CURRENT_FILE, DATA_DIRECTORY, OUTDATED_DIRECTORY
 from hacore.core.membership.machine_requests import (

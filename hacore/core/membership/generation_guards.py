@@ -10,8 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 
-from hacore.core.documents.generation import GENERATION_KEY, generation_of, is_missing
-from hacore.core.documents.node_reports import LOST_MACHINES_REPORT, LostMachine
+from hacore.core.documents.generation import GENERATION_KEY, LOST_MACHINES, LostMachine, generation_of, is_missing
 from hacore.core.errors import HacoreError
 from hacore.core.membership import generations
 from hacore.core.membership.etcd_member import read_generation
@@ -105,7 +104,7 @@ def _reset_outdated_machine(number: int) -> RequestGenerator[None]:
 
 def watch_lost_machines(snapshot: Snapshot, node: str, powered: Iterable[str]) -> RequestGenerator[Transact | None]:
     """Send the notices, and return the change of this node's report, if any. ``powered``: as the devices report."""
-    key = LOST_MACHINES_REPORT.key(node)
+    key = LOST_MACHINES + node
     report: dict[str, LostMachine] = {name: "powered" for name in powered if is_missing(snapshot, name)}
     report |= dict.fromkeys((yield from SendNotices(snapshot)), "serving")
     if report == (snapshot[key].value or {}):

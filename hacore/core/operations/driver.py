@@ -22,7 +22,7 @@ from typing import Any, ClassVar, TypeGuard
 
 from msgspec import Struct
 
-from hacore.core.documents.node_reports import ReplicaReport
+from hacore.core.documents.replica_records import ReplicaReport
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import Observations, Software, Unknown
 from hacore.core.protocol.reasons import Cause, Reason

@@ -10,6 +10,9 @@ from hacore.core.protocol.immutable import Immutable
 from hacore.core.protocol.requests import JSON, Request
 from hacore.core.protocol.service_results import NO_HOLDS, Busy, Health, HoldsReport, Problem, StopKill
 
+MAX_PROBES = 4
+"""How many routine probes, or searches for second copies, run at the same time."""
+
 
 class Purpose(Enum):
     """Why an LRM has a job. Only a request of the master has an id of its own, and gets an answer."""

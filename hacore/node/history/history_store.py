@@ -26,9 +26,10 @@ from hacore.core.documents.document_keys import COMMANDS, DYNAMIC_STATS, MEMBERS
 from hacore.core.documents.instructions import MoveInstruction, NodeInstruction, ServiceInstruction, find_instruction
 from hacore.core.documents.needed_mounts import NEEDED_MOUNTS
 from hacore.core.documents.node_reports import Lifetime
-from hacore.core.documents.redaction import MASK, hide_document, mask_secrets
+from hacore.core.documents.redaction import hide_document
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.secret_detector import is_secret
+from hacore.core.documents.secret_masks import MASK, mask_secrets
 from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.validation import valid_value
 from hacore.core.errors import OUTAGE_ADVICE, StoreUnavailableError

@@ -25,8 +25,8 @@ from hacore.core.documents.rules import NodeCheck, StartOrder, rules_of
 from hacore.core.documents.validation import DocumentFilter, valid_value
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_checks import read_checks
-from hacore.core.manager.node_lifecycle import machine_of
 from hacore.core.manager.remedies import find_faults
+from hacore.core.membership.registration import machine_of
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.reasons import MAX_ADVICE_LENGTH, Cause, Reason
 from hacore.core.protocol.requests import JSON, Request

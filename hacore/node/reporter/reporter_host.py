@@ -35,7 +35,7 @@ from hacore.node.reporter.load_collector import LoadCollector
 from hacore.node.reporter.starter_collectors import AutostartCollector, BootStarterCollector
 from hacore.node.reports.collectors import Collector, ReportPublisher
 from hacore.node.runtime.daemon_memory import use_one_arena
-from hacore.node.runtime.joining import NodeStore
+from hacore.node.runtime.node_store import NodeStore
 from hacore.node.runtime.reporter_process import Pulse
 from hacore.node.runtime.supervisor import INSTANCE_VARIABLE
 from hacore.node.stores import StoreError

@@ -14,7 +14,7 @@ from hacore.core.documents.unowned import runs_own_commands
 from hacore.core.protocol.reasons import Reason
 from hacore.node.reports.boot_starters import find_boot_starters
 from hacore.node.reports.collectors import Collector
-from hacore.services import holds
+from hacore.services.holds.autostarts import list_autostarts
 from hacore.services.local_host import StartedConfigs
 
 
@@ -55,7 +55,7 @@ class AutostartCollector(Collector[list[Autostart]]):
     def collect(self, duties: NodeDuties) -> list[Autostart]:
         sids = {sid for sid, _ in duties.local_records}.union(self._started.list_sids())
         if any(runs_own_commands(sid, duties.resources[sid]) for sid in sids & duties.resources.keys()):
-            return holds.list_autostarts(is_boot_only=True)
+            return list_autostarts(is_boot_only=True)
         return []
 
 

@@ -21,18 +21,12 @@ from hacore.core.documents.node_reports import (
     DEVICES_REPORT,
     NodeReport,
 )
-from hacore.core.operations.driver import (
-    DisruptiveMoveError,
-    ServiceError,
-)
-from hacore.core.protocol.reasons import Cause, Reason
-from hacore.core.protocol.service_results import Problem
 from hacore.core.protocol.store_requests import Committed
-from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
-from hacore.node.reports.device_problems import name_device, read_problems
+from hacore.node.fence_agents import name_device
+from hacore.node.reports.device_problems import read_problems
 from hacore.node.stores import Store, StoreError
-from hacore.services import known_secrets
 
 T = TypeVar("T")
 
@@ -131,13 +125,6 @@ class ReportPublisher(Generic[T]):
         with closing(self._open_store()) as store:
             if isinstance(store.transact({}, {key: document}), Committed):
                 self._published = report
-
-
-def make_problem(error: BaseException) -> Problem:
-    """Return an error that has just occurred, as it is published."""
-    reason = error.reason if isinstance(error, ServiceError) else Reason(Cause.OTHER, "", repr(error))
-    reason = known_secrets.make_public(reason)
-    return Problem(reason, time_of_day_s(), has_interrupted=isinstance(error, DisruptiveMoveError))
 
 
 class DeviceCollector(Collector[dict[str, list[str]]]):

@@ -6,26 +6,18 @@ the error while the store is down, whether the CRM or the takeover has asked the
 
 from __future__ import annotations
 
-import json
 from contextlib import suppress
-from hashlib import sha256
 from pathlib import Path
 
-from hacore.core.documents.redaction import mask_secrets
 from hacore.core.evidence.reset import DeviceSettings
 from hacore.core.protocol.reasons import shorten_reason
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import replace_file
+from hacore.node.fence_agents import DEVICE_SUFFIX, name_device
 
-DIRECTORY, SUFFIX = "monitor", ".device"
+DIRECTORY = "monitor"
 MAX_AGE_S = 300.0
 """Each failed query rewrites its file. An older one is that of a device that has been removed."""
-
-
-def name_device(target: str, device: DeviceSettings) -> str:
-    """Return the name of the file for a device of the node ``target``. It begins with that node and an @."""
-    digest = sha256(json.dumps(mask_secrets(dict(device)), sort_keys=True).encode()).hexdigest()
-    return f"{target}@{digest[:16]}{SUFFIX}"
 
 
 def record_answer(home: Path, target: str, device: DeviceSettings, problem: str) -> None:
@@ -42,7 +34,7 @@ def read_problems(home: Path) -> dict[str, str]:
     """Return the error of each device whose last query has failed, by :func:`name_device`."""
     problems = {}
     with suppress(OSError):
-        for path in sorted((home / DIRECTORY).glob(f"*{SUFFIX}")):
+        for path in sorted((home / DIRECTORY).glob(f"*{DEVICE_SUFFIX}")):
             with suppress(FileNotFoundError):
                 if time_of_day_s() - path.stat().st_mtime < MAX_AGE_S:
                     problems[path.name] = path.read_text(errors="replace")

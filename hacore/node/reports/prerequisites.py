@@ -32,10 +32,11 @@ from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import Task
-from hacore.node.reports.collectors import Collector, make_problem
+from hacore.node.reports.collectors import Collector
 from hacore.services.disk_identity import DiskGuard, ForeignDiskError
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.local_host import LocalHost
+from hacore.services.public_problems import make_problem
 from hacore.services.registry import describe_service
 
 Lacks: TypeAlias = dict[str, Lack | str]

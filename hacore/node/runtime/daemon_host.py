@@ -37,7 +37,7 @@ from hacore.node.reports.log import Log, Notifier, StoreHealth
 from hacore.node.reports.task_failures import FallibleTask, TaskFailurePublisher
 from hacore.node.runtime.daemon_memory import use_one_arena
 from hacore.node.runtime.daemon_sleep import Sleeper
-from hacore.node.runtime.joining import NodeStore
+from hacore.node.runtime.node_store import NodeStore
 from hacore.node.runtime.supervisor import INSTANCE_VARIABLE
 from hacore.node.stores import Store, call_store
 from hacore.node.trace.recorder import Trace

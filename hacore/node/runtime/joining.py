@@ -1,7 +1,6 @@
 """A machine joins as a node: it is identified and registered, and the timing of its daemons is chosen.
 
-The rules are in :mod:`hacore.core.manager.node_lifecycle`. :class:`NodeStore` binds the daemons' calls to the
-registration.
+The rules are in :mod:`hacore.core.membership.registration` and :mod:`hacore.core.manager.node_lifecycle`.
 
 This is the first program of a node's main process. It needs the store's driver and the documents, which take more
 memory than all of :mod:`hacore.node.runtime.supervisor`. So the process then executes that program.
@@ -13,32 +12,24 @@ import json
 import signal
 import socket
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import closing
 from functools import cached_property
 from pathlib import Path
 
-from hacore.core.documents.document_keys import FORMAT_KEY, machine_key
 from hacore.core.documents.stored_format import (
     explain_newer_store,
     explain_unsupported_nodes,
-    has_present_format,
     has_run_previous_release,
 )
+from hacore.core.documents.timing_records import timing_key
 from hacore.core.errors import IncompatibleVersionError
 from hacore.core.manager.commands import end_shutdown
-from hacore.core.manager.node_lifecycle import (
-    MachineBoot,
-    MachineRefusedError,
-    Registration,
-    TimingChange,
-    machine_of,
-    timing_key,
-)
+from hacore.core.manager.node_lifecycle import TimingChange
+from hacore.core.membership.registration import MachineBoot, MachineRefusedError, Registration
 from hacore.core.protocol import previous_release
 from hacore.core.protocol.durations import TimingError
-from hacore.core.protocol.requests import JSON
-from hacore.core.protocol.store_requests import Committed, Conflict, Snapshot, Transact, Unavailable
+from hacore.core.protocol.store_requests import Committed, Snapshot, Transact, Unavailable
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.external_programs import try_program
 from hacore.linux.file_locks import ProcessLock
@@ -54,7 +45,7 @@ from hacore.node.config.machine import (
 )
 from hacore.node.reports.softdog_fallback import provide_watchdog
 from hacore.node.runtime.supervisor import DAEMONS, INSTANCE_VARIABLE, RESTART_INTERVAL_S, NodeSupervisor
-from hacore.node.stores import Store, StoreError
+from hacore.node.stores import StoreError
 
 
 def identify_machine(directory: Path, node: str) -> MachineBoot:
@@ -111,45 +102,6 @@ def _restart_other_units() -> None:
     command = ("systemctl", "try-restart", "--no-block", *previous_release.OTHER_UNITS)
     if not try_program(*command, timeout_s=OPERATOR_TIMEOUT_S):
         print(f"some units may still run the previous version; run `{' '.join(command)}`", file=sys.stderr)
-
-
-class NodeStore:
-    """The store of a node's daemon: once another machine is registered, the daemon can neither write nor read."""
-
-    def __init__(self, store: Store, node: str, instance: str) -> None:
-        self._store, self._node, self.instance = store, node, instance
-        self._revision = -1
-        """The last revision of the registration that named no other machine; negative before the first read."""
-        self.is_replaced = False
-        """Whether the last read has shown another machine."""
-        self._has_old_readers = True
-        """Whether nodes with the previous release may read what is written."""
-
-    def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
-        key = machine_key(self._node)
-        missing = [needed for needed in (key, FORMAT_KEY) if not needed.startswith(prefixes)]
-        answer = self._store.read((*prefixes, *missing))
-        if isinstance(answer, Snapshot):
-            registered = machine_of(answer, self._node)
-            self.is_replaced = registered is not None and registered.instance != self.instance
-            if self.is_replaced:
-                return Unavailable(f"{self._node} belongs to another machine: {registered}")
-            self._revision = answer[key].revision
-            self._has_old_readers = not has_present_format(answer)
-        return answer
-
-    def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
-        if self._revision < 0 and isinstance(answer := self.read(()), Unavailable):
-            return answer
-        if self._has_old_readers:
-            writes = {key: previous_release.convert_for_writing(key, value) for key, value in writes.items()}
-        return self._store.transact({**checks, machine_key(self._node): self._revision}, writes)
-
-    def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
-        return not self.is_replaced and self._store.has_changed(since, prefixes)
-
-    def close(self) -> None:
-        self._store.close()
 
 
 class JoiningSupervisor(NodeSupervisor):

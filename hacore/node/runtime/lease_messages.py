@@ -49,7 +49,7 @@ from hacore.node.config.machine import Config
 from hacore.node.stores import StoreError
 
 if TYPE_CHECKING:
-    from hacore.node.runtime.joining import NodeStore
+    from hacore.node.runtime.node_store import NodeStore
 
 COPY_NAME = "peers.json"
 MONITOR_DIRECTORY = "monitor"

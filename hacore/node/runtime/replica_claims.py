@@ -8,7 +8,7 @@ from functools import partial
 from typing import TypeVar
 
 from hacore.core.daemons import replica_runs
-from hacore.core.documents.node_reports import record_key
+from hacore.core.documents.replica_records import record_key
 from hacore.core.protocol.requests import Handlers, RequestGenerator, run_requests
 from hacore.core.protocol.round_requests import RowFired
 from hacore.core.protocol.store_requests import Conflict, Read, Snapshot, Transact

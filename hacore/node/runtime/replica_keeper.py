@@ -10,16 +10,18 @@ from msgspec.structs import replace
 
 from hacore.core.daemons import replica_runs
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.node_reports import REPLICAS_REPORT, ReplicaReport
+from hacore.core.documents.node_reports import REPLICAS_REPORT
+from hacore.core.documents.replica_records import ReplicaReport
 from hacore.core.errors import RefusedError
 from hacore.core.operations.driver import NotInstalledError, Part, Replicated, StartRefusedError
 from hacore.core.protocol.requests import Handlers
 from hacore.core.protocol.round_requests import EmitEvent
-from hacore.node.reports.collectors import Collector, make_problem
+from hacore.node.reports.collectors import Collector
 from hacore.node.runtime.replica_claims import run_on_store
 from hacore.node.stores import Store
 from hacore.services.execution import pause
 from hacore.services.local_host import open_service
+from hacore.services.public_problems import make_problem
 from hacore.services.registry import find_driver
 
 PERCENT_STEP = 10

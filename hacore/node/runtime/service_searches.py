@@ -12,7 +12,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.documents.hold_names import ContainerName, UnitName, parse_hold, select_holds
 from hacore.core.evidence.verdicts import UNKNOWN, judge
 from hacore.core.operations.driver import Part, ServiceError, as_service_error
@@ -20,6 +19,7 @@ from hacore.core.operations.release import search_end
 from hacore.core.operations.searches import CopySearch, is_present, shows_copy
 from hacore.core.operations.service import Service
 from hacore.core.protocol.job_requests import (
+    MAX_PROBES,
     CheckEnds,
     FindCopies,
     FindServices,
@@ -30,13 +30,13 @@ from hacore.core.protocol.job_requests import (
     StopCopy,
 )
 from hacore.linux.tasks import Task, TaskRunner, start_all
-from hacore.node.reports.collectors import make_problem
 from hacore.node.runtime.workers import Workers
 from hacore.services import container_ownership
 from hacore.services.container_ownership import Definition
 from hacore.services.engines import run_stop_command
 from hacore.services.execution import CancelledError, OperationThread, raise_if_cancelled
 from hacore.services.local_host import LocalHost
+from hacore.services.public_problems import make_problem
 
 
 class ServiceFinder:

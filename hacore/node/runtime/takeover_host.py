@@ -27,7 +27,7 @@ from hacore.linux.systemd_status import SystemdNotifier
 from hacore.linux.tasks import map_in_parallel
 from hacore.node.config.machine import SYSTEM_DIRECTORY, load_config, state_path
 from hacore.node.fence_agents import PartlyOnError, PowerError, power_off, query_status
-from hacore.node.runtime.crm_host import MONITOR_INTERVAL_S, MONITOR_TIMEOUT_S, DeviceMonitor
+from hacore.node.runtime.fencing_workers import MONITOR_INTERVAL_S, MONITOR_TIMEOUT_S, DeviceMonitor
 from hacore.node.runtime.member_host import EtcdMemberHost, lock_etcd_member, run_steps
 
 RETRY_INTERVAL_S = 10.0

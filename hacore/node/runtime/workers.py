@@ -12,12 +12,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, is_check
+from hacore.core.daemons.assignments import NodeDuties, is_check
 from hacore.core.daemons.worker import Worker, undetermined_outcome
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.operations.driver import Config, Part, ServiceError, is_duration, split_config, with_timeouts_of
 from hacore.core.operations.service import Service
 from hacore.core.protocol.job_requests import (
+    MAX_PROBES,
     CanMigrate,
     CollectOutcomes,
     ExitNotice,
@@ -49,7 +50,6 @@ from hacore.interlock.permits import Permits, PermitUse
 from hacore.linux.clock import now_s
 from hacore.linux.error_log import ErrorLog
 from hacore.linux.tasks import Task, drain
-from hacore.node.reports.collectors import make_problem
 from hacore.node.reports.monitoring import ExitWatcher, HealthChecks
 from hacore.node.runtime.mount_keeper import MountKeeper
 from hacore.node.trace.recorder import Trace
@@ -57,6 +57,7 @@ from hacore.services import known_secrets
 from hacore.services.execution import CancelledError, OperationThread, await_turn, raise_if_cancelled
 from hacore.services.last_output import read_last_output
 from hacore.services.local_host import LocalHost
+from hacore.services.public_problems import make_problem
 from hacore.services.registry import describe_service, find_driver, list_parts
 
 TURN_WAIT_S = 0.25

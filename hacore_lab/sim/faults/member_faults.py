@@ -19,7 +19,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from hacore.core.daemons.takeover import QueryPeerPower
 from hacore.core.documents.node_list import PAIR_SIZE
-from hacore.core.documents.node_reports import record_key
+from hacore.core.documents.replica_records import record_key
 from hacore.core.errors import RefusedError
 from hacore.core.manager.dry_run import check_node_can_leave
 from hacore.core.membership.etcd_member import HOLD_FILE, PROBE_FILE

@@ -34,8 +34,9 @@ from hacore.core.documents.load_figures import static_stats_of
 from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES, ServiceRecord, Status, status_of
 from hacore.core.documents.memory_sizes import parse_memory
-from hacore.core.documents.node_reports import HANGS_REPORT, PREREQUISITES_REPORT, Lack, read_current
+from hacore.core.documents.node_reports import HANGS_REPORT, PREREQUISITES_REPORT, Lack
 from hacore.core.documents.operator_documents import commands_of
+from hacore.core.documents.replica_records import read_current
 from hacore.core.documents.resources import admitted_of, resources_of
 from hacore.core.documents.rules import (
     NodeAffinity,

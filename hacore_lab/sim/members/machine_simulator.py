@@ -26,7 +26,7 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS, STATUS
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of, is_missing
 from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
-from hacore.core.documents.node_reports import read_current, record_key
+from hacore.core.documents.replica_records import read_current, record_key
 from hacore.core.documents.shape import ETCD_KEY, endpoints_of, etcd_urls_of, list_daemon_endpoints
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import HacoreError, StoreError

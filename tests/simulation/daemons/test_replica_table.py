@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from hacore.core.daemons.replica_runs import START_TRIES
-from hacore.core.documents.node_reports import record_key
+from hacore.core.documents.replica_records import record_key
 from hacore.core.documents.resources import Resource
 from hacore.core.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
 from hacore.core.protocol.requests import Request

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.core.documents.node_reports import record_key
+from hacore.core.documents.replica_records import record_key
 from hacore.core.documents.resources import Resource
 from hacore.core.protocol.requests import JSON
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, prefer, together

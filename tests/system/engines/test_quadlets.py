@@ -21,7 +21,9 @@ tar -cC /run/image . | podman import -c 'ENV PATH=/bin' -c 'ENTRYPOINT ["/bin/wo
 mkdir -p /etc/containers/containers.conf.d
 printf '[engine]\ninfra_image="localhost/infra"\n' > /etc/containers/containers.conf.d/infra.conf
 """
-LIST_AUTOSTARTS = "python3 -Pc 'from hacore.services import holds; print(holds.list_autostarts(is_boot_only=True))'"
+LIST_AUTOSTARTS = (
+    "python3 -Pc 'from hacore.services.holds import autostarts; print(autostarts.list_autostarts(is_boot_only=True))'"
+)
 
 
 def write_container(machine: EngineMachine, name: str, *lines: str) -> None:

@@ -18,7 +18,7 @@ from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.power_requests import CollectPowerOutcomes, CollectPowerReports, PowerOff, QueryPower
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.linux.clock import now_s
-from hacore.node.runtime import crm_host
+from hacore.node.runtime import fencing_workers
 from hacore_lab.local.demo import TIMING
 from tests.support.bmc import PASSWORD, attach_bmcs, needs_ipmi
 from tests.support.cluster_operator import quote
@@ -108,21 +108,21 @@ def test_already_off_counts_only_after_an_on_while_alive(
         return PowerOff(node, 1, now_s() + 60, levels)
 
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    monkeypatch.setattr(crm_host, "SAVE_INTERVAL_S", 0.0)
+    monkeypatch.setattr(fencing_workers, "SAVE_INTERVAL_S", 0.0)
     wake, revisions, documents = threading.Event(), count(1), dict[str, Document]()
-    workers = crm_host.FencingWorkers(wake, tmp_path)
+    workers = fencing_workers.FencingWorkers(wake, tmp_path)
     set_power(*(("OFF", 2) if case == "never on" else ("ON", 0)))
     for _ in range(2):
         observe(is_alive=True)
     set_power("OFF", 2)
     if "long" in case:
-        monkeypatch.setattr(crm_host, "now_s", lambda: now_s() + 3600)
+        monkeypatch.setattr(fencing_workers, "now_s", lambda: now_s() + 3600)
     if case == "alive while off":
-        monkeypatch.setattr(crm_host, "MONITOR_INTERVAL_S", 0.0)
+        monkeypatch.setattr(fencing_workers, "MONITOR_INTERVAL_S", 0.0)
     for _ in range(3):
         observe(is_alive="alive" in case)
     if has_booted:
-        workers = crm_host.FencingWorkers(wake, tmp_path)
+        workers = fencing_workers.FencingWorkers(wake, tmp_path)
     request = observe("node3" if case == "other node" else "node2", "b" if case == "other address" else "a")
     workers.query_power(QueryPower(request.target, request.levels[0]))
     wake.wait()

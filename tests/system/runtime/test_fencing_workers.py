@@ -25,8 +25,8 @@ from hacore.core.protocol.power_requests import (
 )
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.linux.clock import now_s
-from hacore.node.runtime import crm_host
-from hacore.node.runtime.crm_host import FencingWorkers
+from hacore.node.runtime import fencing_workers
+from hacore.node.runtime.fencing_workers import FencingWorkers
 from tests.support.fence_agent import write_fence_agent
 from tests.support.waiting import wait_for, wait_for_threads
 
@@ -113,7 +113,7 @@ def test_failed_power_off_is_no_evidence(fencing: Fencing, outlet: str) -> None:
 def test_unexpected_error_of_a_power_off_is_no_evidence(
     fencing: Fencing, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
 ) -> None:
-    monkeypatch.setattr(crm_host, "power_off", Mock(side_effect=error))
+    monkeypatch.setattr(fencing_workers, "power_off", Mock(side_effect=error))
     outcome = fencing.power_off()
     assert not outcome.off
     assert error.__name__ in outcome.reason

@@ -9,9 +9,8 @@ from typing import Any
 
 import pytest
 
-from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.documents.checks import HEALTHY
-from hacore.core.protocol.job_requests import ExitNotice
+from hacore.core.protocol.job_requests import MAX_PROBES, ExitNotice
 from hacore.core.protocol.service_results import Health
 from hacore.linux import procfs
 from tests.support.cluster_operator import quote

@@ -10,7 +10,7 @@ from hacore.core.documents.settings_document import FenceDevice
 from hacore.core.membership.machine_requests import MonitorDevices, QueryDevices, SwitchOff
 from hacore.linux.clock import now_s
 from hacore.node.fence_agents import PowerError
-from hacore.node.runtime import crm_host
+from hacore.node.runtime import fencing_workers
 from hacore.node.runtime.takeover_host import PeerDevices
 from tests.support.fence_agent import write_fence_agent
 from tests.support.waiting import wait_for_threads
@@ -46,7 +46,7 @@ def test_device_that_returns_late_counts_by_its_earlier_reports(
         devices.handlers[QueryPeerPower](QueryPeerPower())
         monitor(now_s())
     write_fence_agent(tmp_path / agent, OFF)
-    monkeypatch.setattr(crm_host, "now_s", lambda: now_s() + 3600)
+    monkeypatch.setattr(fencing_workers, "now_s", lambda: now_s() + 3600)
     devices = PeerDevices(tmp_path, tmp_path / "history")
     monitor(0.0)
     assert devices.handlers[QueryPeerPower](QueryPeerPower()) == ({"off"} if counts else set())

@@ -24,7 +24,7 @@ from hacore.core.documents.document_keys import SECRET_KEY, listener_key, machin
 from hacore.core.documents.generation import GENERATION_KEY, Generation
 from hacore.core.documents.node_list import LOOPBACK
 from hacore.core.findings.codes import WarningCode
-from hacore.core.manager.node_lifecycle import MachineBoot
+from hacore.core.membership.registration import MachineBoot
 from hacore.core.protocol.lease_requests import (
     AskPeers,
     CollectAgreements,
@@ -37,7 +37,6 @@ from hacore.linux.clock import now_s
 from hacore.linux.peer_socket import MAX_DATAGRAM_BYTES, Endpoint, PeerKeys, PeerMessage, PeerSocket
 from hacore.node.config.machine import Config, ConfigError, parse_config
 from hacore.node.runtime.generation_watch import send_notices
-from hacore.node.runtime.joining import NodeStore
 from hacore.node.runtime.lease_messages import (
     COPY_NAME,
     MONITOR_DIRECTORY,
@@ -47,6 +46,7 @@ from hacore.node.runtime.lease_messages import (
     PeerReport,
     ping_peers,
 )
+from hacore.node.runtime.node_store import NodeStore
 from hacore_lab.local.sqlite import SqliteStore, store_path
 from tests.support.cluster_operator import Operator, quote
 from tests.support.clusters.nodes import MAX_WAIT_S

@@ -9,7 +9,8 @@ import pytest
 from hacore.admin.api.store_access import update
 from hacore.admin.cli.json_output import ErrorKind
 from hacore.core.documents.document_keys import RESOURCES
-from hacore.core.documents.node_reports import REPLICAS_REPORT, read_current
+from hacore.core.documents.node_reports import REPLICAS_REPORT
+from hacore.core.documents.replica_records import read_current
 from hacore.core.documents.resources import Resource
 from tests.support.cluster_operator import expect_error
 from tests.support.clusters.process_cluster import ProcessCluster

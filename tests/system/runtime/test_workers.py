@@ -10,9 +10,8 @@ from unittest.mock import patch
 
 import pytest
 
-from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.operations.driver import split_config, with_timeouts_of
-from hacore.core.protocol.job_requests import ExitNotice, Outcome, ProgressNotice
+from hacore.core.protocol.job_requests import MAX_PROBES, ExitNotice, Outcome, ProgressNotice
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.service_results import WHOLE, Health
 from hacore.linux.process_search import find_process

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
 from hacore.core.daemons.replica_runs import InspectReplica, check, require_current
-from hacore.core.documents.node_reports import ReplicaReport
+from hacore.core.documents.replica_records import ReplicaReport
 from hacore.core.errors import RefusedError
 from hacore.core.protocol.store_requests import (
     ABSENT,

@@ -13,6 +13,7 @@ from hacore.services import engines, holds
 from hacore.services.engines import ListedContainer
 from hacore.services.holds import containers
 from hacore.services.holds.address import AgentAddress
+from hacore.services.holds.autostarts import list_autostarts
 from hacore.services.holds.hold import Identity
 
 SID = "proc:shop"
@@ -92,10 +93,10 @@ def test_starters_are_those_of_the_named_holds() -> None:
 
 @pytest.mark.usefixtures("engine")
 def test_holds_without_a_declaration_are_searched_too() -> None:
-    job, web, guest = holds.list_autostarts(is_boot_only=False)
+    job, web, guest = list_autostarts(is_boot_only=False)
     assert job.cause == "the container job has the restart policy on-failure"
     assert web.names == tuple(WEB.names)
     assert guest == Autostart(
         ("guest:db",), "libvirt starts the guest db at boot", "run `virsh autostart --disable db`"
     )
-    assert holds.list_autostarts(is_boot_only=True) == [web, guest]
+    assert list_autostarts(is_boot_only=True) == [web, guest]

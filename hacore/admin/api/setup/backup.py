@@ -39,7 +39,7 @@ from hacore.core.documents.document_keys import MEMBERS, RULES
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of
 from hacore.core.documents.migrations import FORMAT, migrate
 from hacore.core.documents.node_list import node_names_of
-from hacore.core.documents.node_reports import record_key
+from hacore.core.documents.replica_records import record_key
 from hacore.core.documents.resources import resources_of
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.shape import etcd_urls_of, find_host

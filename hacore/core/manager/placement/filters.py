@@ -20,7 +20,7 @@ from hacore.core.documents.compiled_rules import CompiledRules
 from hacore.core.documents.late_mounts import LateMount, advise_on_late_mount, describe_late_mount
 from hacore.core.documents.load_figures import DynamicStats, StaticStats
 from hacore.core.documents.manager_status import UNREADABLE, NodeFailure, ServiceRecord
-from hacore.core.documents.node_reports import describe_outdated_replica
+from hacore.core.documents.replica_records import describe_outdated_replica
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.unowned import FENCED_STATES, Unowned

@@ -15,7 +15,7 @@ from hacore.admin.api.store_access import connect_store, read_unchecked
 from hacore.admin.cli.recovery_commands import BackupContent
 from hacore.core.documents.document_keys import SECRET_KEY
 from hacore.core.documents.generation import GENERATION_KEY
-from hacore.core.documents.node_reports import read_current, record_key
+from hacore.core.documents.replica_records import read_current, record_key
 from hacore.core.membership.recovery import write_documents
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.linux.peer_socket import PeerKeys

@@ -15,7 +15,8 @@ from hacore.core.documents.document_keys import MEMBERS, RESOURCES, SETTINGS, ST
 from hacore.core.documents.findings_report import (
     UNTESTED_WATCHDOG,
 )
-from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
+from hacore.core.documents.node_reports import REPLICAS_REPORT
+from hacore.core.documents.replica_records import record_key
 from hacore.core.findings.codes import WarningCode
 from hacore.core.protocol.store_requests import Unavailable
 from hacore.services.service_processes import service_file

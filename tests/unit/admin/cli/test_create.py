@@ -15,8 +15,8 @@ from hacore.core.documents.document_keys import SECRET_KEY
 from hacore.core.errors import OperationFailedError, StoreUnavailableError
 from hacore.node.config.directory import read_settings
 from hacore.node.config.machine import load_config
-from hacore.node.runtime.joining import NodeStore
 from hacore.node.runtime.lease_messages import LeaseServer
+from hacore.node.runtime.node_store import NodeStore
 from hacore.services.execution import wait_until
 from tests.unit.admin.cli.fake_cluster import FakeCluster, run_hacore
 

@@ -17,7 +17,7 @@ from hacore.core.documents.node_reports import Autostart
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.findings.codes import WarningCode
 from hacore.core.findings.traits import Subject
-from hacore.core.manager.node_lifecycle import Registration
+from hacore.core.membership.registration import Registration
 from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError, etcd

@@ -12,7 +12,8 @@ import pytest
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.document_keys import RESOURCES, STATUS, UPDATE
-from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
+from hacore.core.documents.node_reports import REPLICAS_REPORT
+from hacore.core.documents.replica_records import record_key
 from hacore.core.protocol.reasons import Cause, Reason
 from hacore.core.protocol.store_requests import Votes
 from hacore.node.config.machine import CONFIG_NAME

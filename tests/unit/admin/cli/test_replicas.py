@@ -3,7 +3,8 @@
 import pytest
 
 from hacore.admin.cli.results import Change
-from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
+from hacore.core.documents.node_reports import REPLICAS_REPORT
+from hacore.core.documents.replica_records import record_key
 from hacore.core.protocol.requests import JSON
 from tests.support.json_answers import decode_answer
 from tests.unit.admin.cli.fake_cluster import (

@@ -10,7 +10,7 @@ from hacore.core.documents.findings_report import (
     UNTESTED_WATCHDOG,
 )
 from hacore.core.findings.codes import WarningCode
-from hacore.core.manager.node_lifecycle import MachineBoot
+from hacore.core.membership.registration import MachineBoot
 from tests.support.reported import report_fact
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster
 

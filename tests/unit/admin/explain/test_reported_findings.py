@@ -12,7 +12,7 @@ from hacore.core.documents.findings_report import AUTHORITY, LOST_PATHS, REPORTE
 from hacore.core.documents.migrations import migrate
 from hacore.core.documents.unowned import has_other_starter
 from hacore.core.findings.codes import WarningCode
-from hacore.core.manager.node_lifecycle import MachineBoot
+from hacore.core.membership.registration import MachineBoot
 from hacore.node.reporter.inspections.disk_space import warn_of_full_disk
 from hacore.node.reporter.inspections.watchdog_doubts import warn_of_softdog
 from tests.support.finding_examples import EXAMPLES, SECOND_NETWORK, WEB, Example

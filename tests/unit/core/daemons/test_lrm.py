@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.daemons.job_queue import SLOW_JOB_S
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.shutdown import PEER_DELAY_S
@@ -37,6 +36,7 @@ from hacore.core.documents.rules import CheckOfNode, NodeCheck, StartOrder
 from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.manager.remedies import STUCK_AFTER_S
 from hacore.core.protocol.job_requests import (
+    MAX_PROBES,
     CollectCheckResults,
     CollectOutcomes,
     EndOrphans,

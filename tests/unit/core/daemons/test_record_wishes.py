@@ -2,7 +2,6 @@
 
 import pytest
 
-from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.record_wishes import make_wishes
 from hacore.core.documents.document_keys import OWNERS, RESOURCES
@@ -10,6 +9,7 @@ from hacore.core.documents.lrm_status import lrm_of
 from hacore.core.documents.manager_status import ServiceRecord
 from hacore.core.documents.resources import Resource
 from hacore.core.protocol.job_requests import (
+    MAX_PROBES,
     CheckEnds,
     CollectOutcomes,
     EndOrphans,

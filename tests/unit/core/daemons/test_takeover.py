@@ -23,8 +23,8 @@ from hacore.core.daemons.takeover import (
 )
 from hacore.core.documents.document_keys import COMMANDS, MEMBERS, SETTINGS
 from hacore.core.documents.manager_status import ServiceRecord
-from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.operator_documents import Command, Commands, commands_of
+from hacore.core.documents.replica_records import record_key
 from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.protocol.heartbeats import DEPARTED, heartbeat_key, is_switched_off
 from hacore.core.protocol.table import Action

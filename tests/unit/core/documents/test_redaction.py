@@ -8,8 +8,9 @@ import msgspec
 import pytest
 
 from hacore.core.documents.document_keys import MEMBERS, OWNERS, RESOURCES, RULES, SETTINGS, STATUS
-from hacore.core.documents.redaction import DocumentHider, hide_document, hide_request, mask_secrets
+from hacore.core.documents.redaction import DocumentHider, hide_document, hide_request
 from hacore.core.documents.secret_detector import is_secret
+from hacore.core.documents.secret_masks import mask_secrets
 from hacore.core.documents.validation import find_invalid_parts
 from hacore.core.protocol.job_requests import CheckEnds, FindServices, Job
 from hacore.core.protocol.requests import JSON, Request

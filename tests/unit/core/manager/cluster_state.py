@@ -20,7 +20,7 @@ from hacore.core.documents.document_keys import (
     STATUS,
     lrm_key,
 )
-from hacore.core.documents.instructions import parse_instruction
+from hacore.core.documents.instructions import append_command, parse_instruction
 from hacore.core.documents.load_figures import StaticStats
 from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import ServiceRecord, Status, status_of
@@ -32,7 +32,6 @@ from hacore.core.documents.service_facts import collect_facts
 from hacore.core.documents.settings_document import FenceDevice, Settings
 from hacore.core.manager import dry_run
 from hacore.core.manager import round as master
-from hacore.core.manager.commands import append
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dry_run import Plan, with_documents
 from hacore.core.manager.round import Decision
@@ -132,7 +131,7 @@ class ClusterState:
         self.locks[node] = Lock(FENCING_OWNER, 5, 0, 9.0)
 
     def add_command(self, text: str) -> None:
-        self.commands = append(self.commands, parse_instruction(text))
+        self.commands = append_command(self.commands, parse_instruction(text))
 
     def snapshot(self) -> Snapshot:
         values = {

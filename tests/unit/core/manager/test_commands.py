@@ -24,6 +24,7 @@ from hacore.core.documents.instructions import (
     RelocateService,
     ResumeNode,
     StopService,
+    append_command,
     list_instructions,
     parse_instruction,
 )
@@ -32,7 +33,6 @@ from hacore.core.documents.names import InvalidNameError
 from hacore.core.documents.operator_documents import Command, Commands, commands_of
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rules import NodeAffinity
-from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.placement.filters import STRICT_RULE
 from hacore.core.manager.round_state import MAX_REFUSALS
@@ -109,11 +109,13 @@ def test_malformed_command_is_refused_with_its_reason(text: str, words: str) -> 
 @pytest.mark.parametrize("instruction", [FenceNode("N1"), DisarmCluster("off"), StopService("proc:web", 10**400)])
 def test_invalid_argument_is_not_queued(instruction: Instruction) -> None:
     with pytest.raises((CommandError, InvalidNameError)):
-        append(Commands(), instruction)
+        append_command(Commands(), instruction)
 
 
 def test_commands_are_numbered_in_their_order() -> None:
-    queue = append(append(Commands(7, [Command(7, "arm-ha")]), DisarmCluster("freeze")), StopService("proc:web", 5))
+    queue = append_command(
+        append_command(Commands(7, [Command(7, "arm-ha")]), DisarmCluster("freeze")), StopService("proc:web", 5)
+    )
     assert queue == Commands(9, [Command(7, "arm-ha"), Command(8, "disarm-ha freeze"), Command(9, "stop proc:web 5")])
 
 

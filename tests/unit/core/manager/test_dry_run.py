@@ -10,7 +10,7 @@ from hypothesis import given, settings
 
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import COMMANDS
-from hacore.core.documents.instructions import parse_instruction
+from hacore.core.documents.instructions import append_command, parse_instruction
 from hacore.core.documents.manager_status import Disarm, NodeFailure, ServiceRecord
 from hacore.core.documents.operator_documents import commands_of
 from hacore.core.documents.resources import Resource
@@ -18,7 +18,6 @@ from hacore.core.documents.rules import NodeAffinity, ResourceAffinity
 from hacore.core.documents.settings_document import Settings
 from hacore.core.errors import RefusedError
 from hacore.core.manager import dry_run as module
-from hacore.core.manager.commands import append
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.services.registry import describe_service
@@ -49,7 +48,9 @@ RUNNING = running_cluster().snapshot()
 
 
 def with_command(text: str) -> Callable[[Snapshot], Snapshot]:
-    return lambda seen: with_documents(seen, {COMMANDS: dump(append(commands_of(seen), parse_instruction(text)))})
+    return lambda seen: with_documents(
+        seen, {COMMANDS: dump(append_command(commands_of(seen), parse_instruction(text)))}
+    )
 
 
 def keep_documents(seen: Snapshot) -> Snapshot:

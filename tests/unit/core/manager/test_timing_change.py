@@ -10,7 +10,8 @@ from hacore.core.documents.document_keys import MEMBERS, SETTINGS, STATUS, UPDAT
 from hacore.core.documents.manager_status import Disarm, ServiceRecord, Status
 from hacore.core.documents.operator_documents import Update
 from hacore.core.documents.settings_document import Settings
-from hacore.core.manager.node_lifecycle import TimingChange, can_coexist, timing_key
+from hacore.core.documents.timing_records import timing_key
+from hacore.core.manager.node_lifecycle import TimingChange, can_coexist
 from hacore.core.protocol.durations import Timing
 from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock
 from tests.unit.core.manager.cluster_state import make_snapshot

@@ -6,7 +6,8 @@ from typing import Any
 import pytest
 
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES, STATUS, UPDATE, lrm_key
-from hacore.core.manager.node_lifecycle import first_difference, has_released_lock, refusal_reason
+from hacore.core.documents.lrm_status import has_released_lock
+from hacore.core.manager.node_lifecycle import first_difference, refusal_reason
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
 from tests.unit.core.manager.cluster_state import make_snapshot

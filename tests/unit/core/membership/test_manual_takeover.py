@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.daemons.takeover import PairSettings, QueryPeerPower
-from hacore.core.documents.node_reports import record_key
+from hacore.core.documents.replica_records import record_key
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.membership.machine_requests import PingNodes, RecordTakeover, TakeoverCause
 from hacore.core.membership.manual_takeover import ManualTakeover, take_over_from

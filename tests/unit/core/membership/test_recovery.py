@@ -11,7 +11,7 @@ from hacore.core.daemons.takeover import Takeover
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, RESOURCES, RULES, SETTINGS, STATUS
 from hacore.core.documents.generation import GENERATION_KEY, MICROSECONDS, OUTDATED_FILE, Generation
-from hacore.core.documents.node_reports import record_key
+from hacore.core.documents.replica_records import record_key
 from hacore.core.documents.shape import WITHDRAWN
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember

@@ -9,8 +9,8 @@ from hacore.core.daemons.takeover import PairObservation, PairSettings, Takeover
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, SETTINGS, STATUS
 from hacore.core.documents.generation import GENERATION_KEY, OUTDATED_FILE
 from hacore.core.documents.manager_status import Disarm, Status
-from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.power_cuts import PowerCut, power_cut_of
+from hacore.core.documents.replica_records import record_key
 from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import ETCD_KEY, WITHDRAWN
 from hacore.core.evidence.observations import EtcdMember

@@ -13,7 +13,7 @@ from hacore.linux.clock import now_s
 from hacore.node.config.machine import CONFIG_NAME, state_path
 from hacore.node.reports.collectors import DeviceCollector
 from hacore.node.reports.device_problems import read_problems
-from hacore.node.runtime.crm_host import DeviceMonitor
+from hacore.node.runtime.fencing_workers import DeviceMonitor
 from hacore.node.runtime.lease_messages import PeerDirectory
 from tests.support.etcd.stand_in import write_store_config
 from tests.support.fence_agent import write_fence_agent

@@ -24,7 +24,7 @@ from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask, Task, TaskRunner
 from hacore.node.reports.monitoring import CheckRunner
 from hacore.node.reports.vote_counter import VoteCounter
-from hacore.node.runtime.crm_host import FencingWorkers
+from hacore.node.runtime.fencing_workers import FencingWorkers
 from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
 from hacore.node.runtime.workers import Workers

@@ -13,7 +13,7 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.documents.needed_mounts import NEEDED_MOUNTS, NeededMounts
-from hacore.core.documents.node_reports import record_key
+from hacore.core.documents.replica_records import record_key
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import Part, ServiceError, StartRefusedError

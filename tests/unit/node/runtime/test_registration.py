@@ -15,12 +15,7 @@ from hacore.core.documents.manager_status import Status, status_of
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.validation import keep_unread_parts, leave_out_invalid
-from hacore.core.manager.node_lifecycle import (
-    MachineBoot,
-    MachineRefusedError,
-    Registration,
-    machine_of,
-)
+from hacore.core.membership.registration import MachineBoot, MachineRefusedError, Registration, machine_of
 from hacore.core.protocol import previous_release
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.store_requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
@@ -29,7 +24,8 @@ from hacore.linux.hardware import read_firmware_id, read_mac_addresses
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import open_store
 from hacore.node.runtime import joining
-from hacore.node.runtime.joining import JoiningSupervisor, NodeStore, identify_machine, try_to_register
+from hacore.node.runtime.joining import JoiningSupervisor, identify_machine, try_to_register
+from hacore.node.runtime.node_store import NodeStore
 from hacore.node.stores import Store
 from hacore.node.trace.recorder import Trace
 from hacore_lab.trace_check.checker import check

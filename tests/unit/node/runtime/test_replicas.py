@@ -9,7 +9,7 @@ import pytest
 from hacore.core.daemons import replica_runs
 from hacore.core.daemons.replica_runs import InspectReplica, ReplicaRun
 from hacore.core.documents.document_keys import STATUS
-from hacore.core.documents.node_reports import ReplicaReport, record_key
+from hacore.core.documents.replica_records import ReplicaReport, record_key
 from hacore.core.errors import RefusedError, StoreError
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Committed, Conflict, Unavailable
