@@ -20,7 +20,7 @@ from hacore.admin.cli import main
 from hacore.admin.cli.output import field_docs
 from hacore.admin.explain.vocabulary import NodeState, ServiceState
 from hacore.core.documents.document_catalog import DOCUMENT_TYPES
-from hacore.core.documents.node_reports import Lifetime
+from hacore.core.documents.document_types import Lifetime
 from hacore.core.documents.resources import SERVICE_SETTINGS
 from hacore.core.documents.setting_fields import Setting, SettingField
 from hacore.core.documents.time_units import format_duration

@@ -25,8 +25,9 @@ from hacore.admin.explain.document_repair import (
 from hacore.admin.explain.document_view import list_replicas
 from hacore.admin.machine.etcd_space import make_room
 from hacore.admin.machine.first_documents import check_timing_names
-from hacore.core.documents.document_catalog import Repair, find_entry
+from hacore.core.documents.document_catalog import find_entry
 from hacore.core.documents.document_keys import DYNAMIC_STATS, RESOURCES, SETTINGS, STATIC_STATS, STATUS
+from hacore.core.documents.document_types import Repair
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES, status_of
 from hacore.core.documents.redaction import mask_document, refuse_masks
 from hacore.core.documents.replica_records import ReplicaRecord, read_current, record_key

@@ -8,7 +8,8 @@ from copy import deepcopy
 
 from hacore.core.documents.document_keys import MEMBERS, RESOURCES, STATUS
 from hacore.core.documents.replica_records import advise_acceptance, record_key
-from hacore.core.documents.validation import InvalidPart, find_invalid_parts
+from hacore.core.documents.snapshot_filter import InvalidPart
+from hacore.core.documents.validation import find_invalid_parts
 from hacore.core.errors import NotFoundError
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Document, Snapshot

@@ -32,7 +32,8 @@ from hacore.core.documents.resources import Resource
 from hacore.core.documents.rule_index import close_transitively
 from hacore.core.documents.service_facts import Describer
 from hacore.core.documents.settings_document import timing_or_default
-from hacore.core.documents.validation import DocumentFilter, InvalidPart
+from hacore.core.documents.snapshot_filter import InvalidPart
+from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.findings.phrases import Remedy, advise_command
 from hacore.core.manager.commands import is_shutdown_requested

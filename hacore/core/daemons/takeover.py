@@ -17,7 +17,7 @@ from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.operator_documents import commands_of
 from hacore.core.documents.replica_records import record_key
 from hacore.core.documents.settings_document import FenceDevice, settings_of
-from hacore.core.documents.validation import DocumentFilter
+from hacore.core.documents.snapshot_filter import SnapshotFilter
 from hacore.core.evidence.reset import find_switch_time_s
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.heartbeats import DEPARTED, SWITCHED_OFF, has_departed, heartbeat_key
@@ -296,7 +296,7 @@ class Takeover(StateMachine):
 
 def confirm_others_off(unchecked: Snapshot, node: str) -> dict[str, JSON]:
     """Return the writes by which the next master recovers the services of all other nodes at once."""
-    snapshot = DocumentFilter().apply(unchecked)
+    snapshot = SnapshotFilter().apply(unchecked)
     writes = dict[str, JSON]()
     queue = commands_of(snapshot)
     for other in sorted({*node_names_of(snapshot)} - {node}):
@@ -310,7 +310,7 @@ def confirm_others_off(unchecked: Snapshot, node: str) -> dict[str, JSON]:
 
 def distrust_replicas(unchecked: Snapshot) -> dict[str, JSON]:
     """Return the writes after which no replica counts as current, because these documents may be old."""
-    used = status_of(DocumentFilter().apply(unchecked)).replicas.values()
+    used = status_of(SnapshotFilter().apply(unchecked)).replicas.values()
     keys = {record_key(name) for names in used for name in names}
     keys |= {key for key in unchecked.documents if key.startswith(record_key(""))}
     return {key: {"current": []} for key in sorted(keys)}

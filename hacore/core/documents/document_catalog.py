@@ -6,198 +6,72 @@ nodes expire. Safety rests on the other documents, so they outlast a boot, and t
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable
-from enum import Enum
 from functools import lru_cache
 from typing import Any
 
-from msgspec import Struct
-
-from hacore.core.documents import node_reports
-from hacore.core.documents.disk_records import IDENTITIES, DiskRecords
+from hacore.core.documents import document_types, node_reports
 from hacore.core.documents.document_keys import (
     ADMITTED,
-    COMMANDS,
     DISMISSED,
     DYNAMIC_STATS,
-    FORMAT_KEY,
     LISTENERS,
-    MEMBERS,
     OWNERS,
     PAIR_KEY,
-    RESOURCES,
     RULES,
     SECRET_KEY,
-    SETTINGS,
     STATIC_STATS,
-    STATUS,
     UPDATE,
-    lrm_key,
     machine_key,
+)
+from hacore.core.documents.document_types import (
+    EACH_ENTRY,
+    DocumentType,
+    Lifetime,
+    Repair,
 )
 from hacore.core.documents.generation import GENERATION_KEY, Generation
 from hacore.core.documents.load_figures import DynamicStats, StaticStats
-from hacore.core.documents.lrm_status import LrmStatus
-from hacore.core.documents.manager_status import Status
 from hacore.core.documents.needed_mounts import NEEDED_MOUNTS, NeededMounts
-from hacore.core.documents.node_reports import Lifetime, NodeReport
+from hacore.core.documents.node_reports import NodeReport
 from hacore.core.documents.notices import NOTICES, Notices
-from hacore.core.documents.operator_documents import Commands, Update
+from hacore.core.documents.operator_documents import Update
 from hacore.core.documents.power_cuts import PowerCut, power_cut_key
 from hacore.core.documents.progress import LastRound, mark_key, progress_key
 from hacore.core.documents.replica_records import ReplicaRecord, record_key
-from hacore.core.documents.resources import Admitted, Resource
+from hacore.core.documents.resources import Admitted
 from hacore.core.documents.rules import Rule
-from hacore.core.documents.settings_document import Settings
 from hacore.core.documents.shape import ETCD_KEY
-from hacore.core.documents.stored_format import StoredFormat, explain_newer_format
 from hacore.core.documents.timer_records import TimerRecord, timer_key
 from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.store_requests import HISTORY
-from hacore.core.protocol.tables.disarm_table import DISARM
-from hacore.core.protocol.tables.node_table import NODE
-from hacore.core.protocol.tables.power_table import POWER
-from hacore.core.protocol.tables.service_table import SERVICE
-from hacore.core.protocol.tables.worker_table import WORKER
 from hacore.interlock.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
 from hacore.interlock.owners import Owners
 
-
-class Repair(Enum):
-    """What an operator may do to a document with `hacore cluster document`."""
-
-    EDIT = "edit"
-    """Only these documents pass the filter of invalid parts. The others are checked by their readers."""
-    DELETE = "delete"
-    NONE = "none"
-
-
-class DocumentType(Struct, frozen=True):
-    """One kind of document."""
-
-    key: str
-    """A word in capitals stands for a name."""
-    type: Any
-    writer: str
-    content: str
-    repair: Repair = Repair.EDIT
-    lifetime: Lifetime = Lifetime.PERMANENT
-    parts: tuple[str, ...] = ()
-    """The paths of the parts that are left out alone if they are invalid, innermost first. "*" is any key."""
-    find_unknown_state: Callable[[Any], str] = lambda _: ""
-    """Return which state or outcome in the decoded document is unknown to this version; "" if there is none."""
-    required: bool = False
-    """Whether nothing can be decided while the document is invalid."""
-    report: NodeReport[Any] | None = None
-    """Its declaration, if each node writes its own."""
-
-    def has_key(self, key: str) -> bool:
-        """Whether the document with this key is of this kind."""
-        prefix, *rest = re.split(r"[A-Z]+", self.key)
-        if not rest:
-            return key == prefix
-        return key.startswith(prefix) and key.endswith(rest[-1])
-
-
-def _find_unknown_state(status: Status) -> str:
-    for table, states, place in (
-        (SERVICE, {record.state for record in status.services.values()}, ".services[...].state"),
-        (NODE, {*status.nodes.values()}, ".nodes[...]"),
-        (DISARM, {disarm.state for disarm in [status.disarm] if disarm}, ".disarm.state"),
-        (POWER, {record.state for record in status.power.values()}, ".power[...].state"),
-    ):
-        if unknown := states - table.states_by_name.keys():
-            return f"state '{min(unknown)}' is unknown to this version of hacore - at `${place}`"
-    return ""
-
-
-_OUTCOMES = frozenset(state.name for state in WORKER.states if state.final) - {"busy"}
-"""The outcomes that an LRM can publish: see :class:`hacore.core.protocol.job_requests.Outcome`."""
-
-
-def _find_unknown_outcome(lrm: LrmStatus) -> str:
-    """Return which outcome is unknown. It counts as none, so the service is left as it is."""
-    if unknown := {answer.result for answer in lrm.answers.values() if answer.result} - _OUTCOMES:
-        place = "$.services[...].answers[...].result"
-        return f"outcome '{min(unknown)}' is unknown to this version of hacore - at `{place}`"
-    return ""
-
-
-_EACH_ENTRY = ("*",)
 _NODES_AND_SERVICES = ("nodes/*", "services/*", "*")
-# ``disarm`` and ``last_request_id`` are needed: services may run elsewhere, and no request id may be used twice.
-_STATUS_PARTS = (
-    "services/*",
-    "nodes/*",
-    "refusals/*",
-    "refusals",
-    "maintenance",
-    "master",
-    "imbalanced_rounds",
-    "failures",
-    "overcome_failures",
-    "held_back",
-    "required_runs",
-    "dependent_stops",
-    "replicas",
-    "crash_loops",
-    "spared",
-    "obsolete_entries",
-    "failed_starts",
-    "failure_contexts",
-    "left_running",
-    "declared_holds",
-    "power/*",
-    "power",
-)
-_LRM_PARTS = (
-    "services/*/answers/*/health/*",
-    "services/*/answers/*/*",
-    "services/*/answers/*",
-    "services/*/*",
-    "services/*",
-    "mode",
-    "is_stop_overdue",
-)
 _MAIN_PROCESS = "the node's main process"
 _REPORTER = "the node's reporter"
 _SHAPE_COMMANDS = "`cluster create`, `node join`, `node remove`"
 
 
+class _ReportType(DocumentType, frozen=True, kw_only=True):
+    """A kind of document of which each node writes its own."""
+
+    report: NodeReport[Any]
+
+
 def _describe_report(report: NodeReport[Any], content: str, writer: str = "the node's LRM") -> DocumentType:
-    parts = _EACH_ENTRY if report.has_entries else ()
+    parts = EACH_ENTRY if report.has_entries else ()
     key = report.key("NODE")
-    return DocumentType(key, report.content, writer, content, lifetime=report.lifetime, parts=parts, report=report)
+    return _ReportType(key, report.content, writer, content, lifetime=report.lifetime, parts=parts, report=report)
 
 
 DOCUMENT_TYPES = (
-    DocumentType(
-        FORMAT_KEY,
-        StoredFormat,
-        "`cluster create`, `cluster restore`; the master after an update",
-        "The number of the store's format.",
-        find_unknown_state=lambda stored: explain_newer_format(stored.number),
-        required=True,
-    ),
-    DocumentType(
-        RESOURCES,
-        dict[str, Resource],
-        "operators; the master when it moves or stops a service",
-        "The configuration of the services.",
-        parts=_EACH_ENTRY,
-        required=True,
-    ),
-    DocumentType(RULES, dict[str, Rule], "operators", "The rules of placement and start order.", parts=_EACH_ENTRY),
-    DocumentType(SETTINGS, Settings, "operators", "Settings, timing and fence devices.", parts=("fencing/*", "*")),
-    DocumentType(MEMBERS, list[str], "operators", "The names of the nodes."),
-    DocumentType(
-        COMMANDS,
-        Commands,
-        "operators append, the master removes",
-        "Requests to the master, such as a move.",
-        parts=("queue/*", "*"),
-    ),
+    document_types.FORMAT_TYPE,
+    document_types.RESOURCES_TYPE,
+    DocumentType(RULES, dict[str, Rule], "operators", "The rules of placement and start order.", parts=EACH_ENTRY),
+    document_types.SETTINGS_TYPE,
+    document_types.MEMBERS_TYPE,
+    document_types.COMMANDS_TYPE,
     DocumentType(DISMISSED, list[str], "`node dismiss`", "The past events that are no longer shown.", Repair.DELETE),
     DocumentType(NOTICES, Notices, "`daemon notify`", "Which problems were reported, and by whom.", Repair.DELETE),
     DocumentType(UPDATE, Update, "`node update`", "The update that is in progress."),
@@ -211,30 +85,15 @@ DOCUMENT_TYPES = (
         "Usage that replaces the reported one.",
         parts=_NODES_AND_SERVICES,
     ),
-    DocumentType(
-        STATUS,
-        Status,
-        "the master",
-        "The state of every node and service.",
-        parts=_STATUS_PARTS,
-        find_unknown_state=_find_unknown_state,
-        required=True,
-    ),
+    document_types.STATUS_TYPE,
     DocumentType(
         ADMITTED,
         dict[str, Admitted],
         "the master; a command for a first address or disk",
         "The configurations in effect.",
-        parts=_EACH_ENTRY,
+        parts=EACH_ENTRY,
     ),
-    DocumentType(
-        lrm_key("NODE"),
-        LrmStatus,
-        "the node's LRM",
-        "Its mode, the outcome of each request, and the health and locks of its services.",
-        parts=_LRM_PARTS,
-        find_unknown_state=_find_unknown_outcome,
-    ),
+    document_types.LRM_TYPE,
     DocumentType(MANAGER_LOCK_KEY, Lock, "the CRMs", "The master's lock, with its token.", Repair.NONE),
     DocumentType(
         agent_lock_key("NODE"), Lock, "the node's LRM; the master", "The node's lock, with its token.", Repair.NONE
@@ -245,7 +104,7 @@ DOCUMENT_TYPES = (
         dict[str, int],
         "the node's CRM",
         "Expired locks that do not list the master.",
-        parts=_EACH_ENTRY,
+        parts=EACH_ENTRY,
     ),
     DocumentType(progress_key("NODE", "crm"), LastRound, "the node's CRM", "Its last complete round.", Repair.NONE),
     DocumentType(progress_key("NODE", "lrm"), LastRound, "the node's LRM", "Its last complete round.", Repair.NONE),
@@ -288,20 +147,14 @@ DOCUMENT_TYPES = (
         "Who has last cut the power of the node's machine.",
         lifetime=Lifetime.MEMBERSHIP,
     ),
-    DocumentType(
-        IDENTITIES,
-        dict[str, DiskRecords],
-        "the LRM that first uses a disk; `start --accept-disk`",
-        "The UUID or GUID of each disk of a service.",
-        parts=_EACH_ENTRY,
-    ),
+    document_types.IDENTITIES_TYPE,
     DocumentType(record_key("NAME"), ReplicaRecord, "nodes with replicated data", "Which replicas are current."),
     DocumentType(
         NEEDED_MOUNTS,
         dict[str, NeededMounts],
         "commands; the LRM that has the service",
         "The shares and encrypted datasets without which each service does not start.",
-        parts=_EACH_ENTRY,
+        parts=EACH_ENTRY,
     ),
     DocumentType(timer_key("ID"), TimerRecord, "the LRM that has the timer", "Its runs, so that none is repeated."),
     DocumentType(
@@ -337,7 +190,7 @@ DOCUMENT_TYPES = (
         node_reports.LOST_MACHINES_REPORT, "The old machines that have returned after a recovery.", "the node's CRM"
     ),
 )
-NODE_REPORTS = tuple(kind.report for kind in DOCUMENT_TYPES if kind.report)
+NODE_REPORTS = tuple(kind.report for kind in DOCUMENT_TYPES if isinstance(kind, _ReportType))
 
 
 def find_entry(key: str) -> DocumentType | None:

@@ -18,9 +18,10 @@ import msgspec
 from msgspec import Struct
 
 from hacore.core.documents.document_keys import machine_key
+from hacore.core.documents.document_types import Lifetime
 from hacore.core.documents.lrm_status import is_from_this_boot
 from hacore.core.documents.manager_status import ServiceRecord
-from hacore.core.documents.node_reports import FINDINGS_REPORT, TASK_REPORTS, InspectionResult, Lifetime
+from hacore.core.documents.node_reports import FINDINGS_REPORT, TASK_REPORTS, InspectionResult
 from hacore.core.findings.codes import Finding, Findings
 from hacore.core.findings.traits import Subject
 from hacore.core.protocol.requests import JSON

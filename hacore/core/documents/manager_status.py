@@ -15,7 +15,7 @@ from hacore.core.protocol.store_requests import Snapshot
 NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})
 """The states of a record in which its service is known not to run."""
 UNREADABLE = "unreadable"
-"""The state of a record if it or the service's configuration is invalid: see hacore.core.documents.validation."""
+"""The state of a record if it or its service's configuration is invalid: see hacore.core.documents.snapshot_filter."""
 
 
 class ServiceRecord(Struct, omit_defaults=True):

@@ -11,13 +11,13 @@ The document ``lrm/NODE`` is also read here, because it shows why a service does
 from __future__ import annotations
 
 from collections.abc import Mapping
-from enum import Enum
 from typing import Any, Generic, TypeVar, cast, get_origin
 
 from msgspec import Struct, field
 
 from hacore.core.documents.checks import HEALTHY, STARTING, UNHEALTHY, UNKNOWN
 from hacore.core.documents.document_codec import convert, dump
+from hacore.core.documents.document_types import Lifetime
 from hacore.core.documents.generation import LOST_MACHINES, LostMachine
 from hacore.core.documents.load_figures import (
     Capacity,
@@ -54,17 +54,6 @@ from hacore.core.protocol.service_results import Health
 from hacore.core.protocol.store_requests import Snapshot
 
 T = TypeVar("T")
-
-
-class Lifetime(Enum):
-    """For how long a document counts, unless its writer changes it."""
-
-    BOOT = "boot"
-    """The report is ignored once its node has booted again. It is also deleted with the node."""
-    MEMBERSHIP = "membership"
-    """The report is deleted when its node is removed, added again, or replaced by other hardware."""
-    PERMANENT = "permanent"
-    """The document never expires."""
 
 
 class NodeReport(Struct, Generic[T], frozen=True):

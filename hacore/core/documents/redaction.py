@@ -26,7 +26,7 @@ from hacore.core.documents.resources import Admitted, Resource
 from hacore.core.documents.rules import CheckOfNode
 from hacore.core.documents.secret_masks import MASK, Outline, hide, mask_secrets
 from hacore.core.documents.settings_document import Settings
-from hacore.core.documents.validation import list_parts
+from hacore.core.documents.snapshot_filter import list_parts
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.job_requests import Job
 from hacore.core.protocol.requests import JSON, Request

@@ -16,7 +16,7 @@ from hacore.core.documents.document_keys import PAIR_KEY, PEERS
 from hacore.core.documents.lrm_status import may_run_services
 from hacore.core.documents.node_list import PAIR_SIZE, node_names_of
 from hacore.core.documents.shape import find_host
-from hacore.core.documents.validation import leave_out_invalid
+from hacore.core.documents.snapshot_filter import SnapshotFilter
 from hacore.core.errors import OperationFailedError, StoreError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import etcd_member
@@ -94,7 +94,7 @@ class _DepartureSteps(TakeoverSteps):
         answer = yield from CallStore(Read(("",)), self._address)
         if not isinstance(answer, Snapshot):
             return False
-        snapshot = leave_out_invalid(answer)
+        snapshot = SnapshotFilter().require_valid(answer)
         if is_peer_leaving(snapshot, self._node):
             return False
         members = yield from AskEtcdMembers(self._address)  # after the read, so that a peer that has left is not listed

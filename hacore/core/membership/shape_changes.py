@@ -22,7 +22,7 @@ from hacore.core.documents.shape import (
     permits_takeover,
     withdrawn_of,
 )
-from hacore.core.documents.validation import leave_out_invalid
+from hacore.core.documents.snapshot_filter import SnapshotFilter
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import etcd_member
@@ -216,7 +216,7 @@ def _change_voters(change: Callable[[Snapshot], dict[str, str]]) -> RequestGener
 
 def _read_shape() -> RequestGenerator[Snapshot | None]:
     answer = yield from CallStore(Read(SHAPE_KEYS))
-    return leave_out_invalid(answer) if isinstance(answer, Snapshot) else None
+    return SnapshotFilter().require_valid(answer) if isinstance(answer, Snapshot) else None
 
 
 def _write(seen: Snapshot, key: str, value: JSON) -> RequestGenerator[bool]:

@@ -26,7 +26,7 @@ from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.power_cuts import PowerCut, power_cut_key
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of, find_host, permits_takeover, record_withdrawal
-from hacore.core.documents.validation import DocumentFilter, leave_out_invalid
+from hacore.core.documents.snapshot_filter import SnapshotFilter
 from hacore.core.errors import HacoreError, RefusedError, StoreError
 from hacore.core.evidence.reset import PowerFinding, find_power_off_limit_s
 from hacore.core.membership import etcd_member, generations
@@ -242,7 +242,7 @@ class TakeoverSteps:
         return (yield from _compare_with_peer(replace(seen, is_alone=True)))
 
     def _are_others_off(self) -> RequestGenerator[bool]:
-        valid = leave_out_invalid(self._snapshot)
+        valid = SnapshotFilter().require_valid(self._snapshot)
         peers = {*node_names_of(valid)} - {self._node}
         levels = settings_of(valid).fencing.get(min(peers), []) if len(peers) == 1 else []
         return (yield from generations.is_reported_off(levels))
@@ -257,7 +257,7 @@ class TakeoverSteps:
         return True
 
     def _note_current(self) -> RequestGenerator[None]:
-        settings = PairSettings.of(leave_out_invalid(self._snapshot), self._node)
+        settings = PairSettings.of(SnapshotFilter().require_valid(self._snapshot), self._node)
         if settings != self._takeover.seen.noted:
             yield from etcd_member.finish_rejoin()
             yield from WriteFile(etcd_member.CURRENT_FILE, msgspec.json.encode(settings).decode(), 0o600)
@@ -315,7 +315,7 @@ class TakeoverSteps:
         if not cause.level:
             return {}
         cut = PowerCut(self._node, round(cause.at_s, 1), cause.level, cause.is_commanded)
-        peers = {*node_names_of(DocumentFilter().apply(snapshot))} - {self._node}
+        peers = {*node_names_of(SnapshotFilter().apply(snapshot))} - {self._node}
         return {power_cut_key(peer): dump(cut) for peer in peers}
 
     def _rejoin(self) -> RequestGenerator[None]:

@@ -17,7 +17,7 @@ from pathlib import Path
 from hacore.core.documents.document_keys import MEMBERS, SETTINGS, STATUS
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.settings_document import Settings, settings_of
-from hacore.core.documents.validation import DocumentFilter
+from hacore.core.documents.snapshot_filter import SnapshotFilter
 from hacore.core.errors import OUTAGE_ADVICE
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.store_requests import Snapshot, Unavailable
@@ -39,7 +39,7 @@ def read_settings(directory: Path) -> Settings:
 
 def require_readable_timing(snapshot: Snapshot) -> Snapshot:
     """Return the valid documents. Raises TimingError if the timing is lost: defaults may not suit the other nodes."""
-    documents = DocumentFilter()
+    documents = SnapshotFilter()
     valid = documents.apply(snapshot)
     for part in documents.invalid_parts:
         if part.key == SETTINGS and part.path[:1] in {(), ("timing",)}:
@@ -49,7 +49,7 @@ def require_readable_timing(snapshot: Snapshot) -> Snapshot:
 
 def read_node_names(directory: Path) -> list[str]:
     """Read the nodes of an existing cluster. Raises StoreError or ConfigError."""
-    return node_names_of(DocumentFilter().apply(read_documents(directory, MEMBERS, STATUS)))
+    return node_names_of(SnapshotFilter().apply(read_documents(directory, MEMBERS, STATUS)))
 
 
 def read_documents(directory: Path, *keys: str) -> Snapshot:

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.node_reports import InspectionResult, Lifetime
+from hacore.core.documents.document_types import Lifetime
+from hacore.core.documents.node_reports import InspectionResult
 from hacore.core.findings.codes import Finding
 from hacore.core.findings.phrases import join_texts
 from hacore.core.protocol.reasons import Cause, Reason, make_printable

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.documents.settings_document import settings_of
-from hacore.core.documents.validation import leave_out_invalid
+from hacore.core.documents.snapshot_filter import SnapshotFilter
 from hacore.core.evidence.reset import DeviceSettings, PowerHistory
 from hacore.core.protocol.heartbeats import has_departed, heartbeat_key
 from hacore.core.protocol.power_requests import (
@@ -151,7 +151,9 @@ class FencingWorkers:
         settings = snapshot[SETTINGS]
         if settings.revision > self._settings_revision:
             self._settings_revision = settings.revision
-            fencing = settings_of(leave_out_invalid(Snapshot({SETTINGS: settings}, snapshot.revision))).fencing
+            fencing = settings_of(
+                SnapshotFilter().require_valid(Snapshot({SETTINGS: settings}, snapshot.revision))
+            ).fencing
             self._monitors = [
                 self._get_monitor(target, dump(device))
                 for target, levels in fencing.items()

@@ -22,7 +22,7 @@ import msgspec
 from hacore.core.documents.document_keys import SETTINGS
 from hacore.core.documents.generation import GENERATION_KEY, generation_of, is_missing
 from hacore.core.documents.node_list import Listener
-from hacore.core.documents.validation import leave_out_invalid
+from hacore.core.documents.snapshot_filter import SnapshotFilter
 from hacore.core.errors import HacoreError, StoreError
 from hacore.core.membership import generation_guards as guards
 from hacore.core.membership import generations
@@ -172,7 +172,7 @@ class GenerationWatch:
 
     def _save(self) -> None:
         snapshot = Snapshot({SETTINGS: self._snapshot[SETTINGS]}, self._snapshot.revision)
-        run_steps(self._directory, generations.save_devices(leave_out_invalid(snapshot)))
+        run_steps(self._directory, generations.save_devices(SnapshotFilter().require_valid(snapshot)))
         self._saved_revision = snapshot[SETTINGS].revision
 
     def _watch(self) -> None:

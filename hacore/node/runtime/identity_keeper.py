@@ -30,7 +30,7 @@ from hacore.core.documents.document_keys import RESOURCES
 from hacore.core.documents.lrm_status import is_from_this_boot
 from hacore.core.documents.manager_status import NOT_RUNNING_STATES
 from hacore.core.documents.resources import Resource
-from hacore.core.documents.validation import DocumentFilter
+from hacore.core.documents.snapshot_filter import SnapshotFilter
 from hacore.core.operations.driver import Config, MissingDeviceError, Part, ServiceError
 from hacore.core.protocol.store_requests import Committed, Snapshot
 from hacore.linux.error_log import ErrorLog
@@ -243,7 +243,7 @@ class IdentityKeeper(DiskGuard):
                 seen = self._store.read((IDENTITIES, RESOURCES))
                 if not isinstance(seen, Snapshot):
                     break
-                valid = DocumentFilter().apply(seen)
+                valid = SnapshotFilter().apply(seen)
                 old = identities_of(valid).get(sid, {})
                 new = change(old)
                 if new == old or sid not in (valid[RESOURCES].value or {}):
