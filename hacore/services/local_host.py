@@ -19,8 +19,6 @@ from hacore.core.evidence.observations import Observations, PackageActivity, Pen
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, as_service_error, is_duration
 from hacore.core.operations.host import ServerPorts, ServiceHost, StartRecords
 from hacore.core.operations.service import Service
-from hacore.core.protocol.job_requests import Job
-from hacore.core.protocol.reasons import Reason
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_locks import is_locked
@@ -29,7 +27,6 @@ from hacore.linux.tasks import share_calls
 from hacore.services import known_secrets, registry, systemd
 from hacore.services.disk_identity import DiskGuard, DiskUser
 from hacore.services.execution import enter_stop, pause
-from hacore.services.file_system_faults import add_file_system_fault
 from hacore.services.footprint import LocalSideEffects
 from hacore.services.pending_writes import observe_storage
 from hacore.services.service_processes import read_record, service_file, write_service_file
@@ -231,14 +228,6 @@ class LocalHost(ServiceHost):
                 timeout_s = form.get_timeout_s(part.config, "start_timeout_s")
                 return timeout_s if is_duration(timeout_s) else None  # a plug-in's setting may have no default
         return None
-
-    def examine_failure(self, job: Job, config: Config, part: Part, reason: Reason, /) -> Reason:
-        # A first crash is restarted at once. If the fault lasts, the next failure gets the whole examination.
-        is_hurried = job.state == "watch" and not (job.is_start_withheld or job.crash_looping)
-        with suppress(ServiceError):
-            service = Service(self, job.sid, config, job.holds)
-            return add_file_system_fault(service, part, reason, self.home, self.node, is_hurried=is_hurried)
-        return reason
 
     def is_disk_in_use(self, found: UnstableName, name: str) -> bool:
         with suppress(OSError):

@@ -50,6 +50,7 @@ from hacore.node.runtime.identity_keeper import IdentityKeeper
 from hacore.node.runtime.lease_messages import LeaseClient
 from hacore.node.runtime.mount_keeper import MountKeeper
 from hacore.node.runtime.network_watch import ReachCollector
+from hacore.node.runtime.replica_collector import ReplicaCollector
 from hacore.node.runtime.replica_keeper import ReplicaKeeper
 from hacore.node.runtime.reporter_process import Pulse, ReporterWatch
 from hacore.node.runtime.service_killer import ServiceKiller
@@ -75,7 +76,7 @@ class LrmHost(DaemonHost[Lrm]):
         node, timing, home = lrm.node, lrm.timing, self.home
         self.watchdog = WatchdogClient(home / "mux.sock", timing.call_timeout_s)
         self.peers = LeaseClient(node, self.config, self.warn)
-        self.replicas = ReplicaKeeper(home, node, timing.monitor_s, self.connect_as_operator, self.emit)
+        self.replicas = ReplicaKeeper(home, node, self.connect_as_operator, self.emit)
         self.timers = TimerKeeper(node, timing.monitor_s, self.connect_as_operator)
         self.mounts = MountKeeper(home, node, lambda: self.daemon.snapshot, self.connect_as_node)
         self.workers = Workers(
@@ -136,7 +137,7 @@ class LrmHost(DaemonHost[Lrm]):
         if not self.config.is_local:  # the nodes of a local cluster have no network
             self._add_collector(reach)
         # It also claims replicas, without which their writes would stay suspended.
-        self._add_collector(self.replicas)
+        self._add_collector(ReplicaCollector(self.replicas, timing.monitor_s))
         # Leases and takeovers depend on it, so an outdated report could reset a node.
         self._add_collector(DeviceCollector(home))
         # Only these hold back a move that loses data. Their readers cannot tell an outdated report from a current one.

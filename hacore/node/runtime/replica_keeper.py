@@ -9,14 +9,11 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from hacore.core.daemons import replica_runs
-from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.node_reports import REPLICAS_REPORT
 from hacore.core.documents.replica_records import ReplicaReport
 from hacore.core.errors import RefusedError
 from hacore.core.operations.driver import NotInstalledError, Part, Replicated, StartRefusedError
 from hacore.core.protocol.requests import Handlers
 from hacore.core.protocol.round_requests import EmitEvent
-from hacore.node.reports.collectors import Collector
 from hacore.node.runtime.replica_claims import run_on_store
 from hacore.node.stores import Store
 from hacore.services.execution import pause
@@ -28,16 +25,11 @@ PERCENT_STEP = 10
 """The progress of a resynchronisation is published in these steps."""
 
 
-class ReplicaKeeper(Collector[dict[str, ReplicaReport | str]]):
+class ReplicaKeeper:
     """Checks the node's replicas. It connects to the store only if a service has replicas."""
 
-    report = REPLICAS_REPORT
-
-    def __init__(
-        self, home: Path, node: str, interval_s: float, connect: Callable[[], Store], emit: Callable[[EmitEvent], None]
-    ) -> None:
+    def __init__(self, home: Path, node: str, connect: Callable[[], Store], emit: Callable[[EmitEvent], None]) -> None:
         self._home, self._node, self._connect, self._emit = home, node, connect, emit
-        self.interval_s = interval_s
         self._logged: dict[str, dict[str, object]] = {}
 
     @cached_property
@@ -54,18 +46,7 @@ class ReplicaKeeper(Collector[dict[str, ReplicaReport | str]]):
                 except RefusedError as refusal:
                     raise StartRefusedError(str(refusal), part.sid) from None
 
-    def is_needed(self, duties: NodeDuties, _published: object) -> bool:
-        return bool(duties.status.replicas)
-
-    def collect(self, duties: NodeDuties) -> dict[str, ReplicaReport | str]:
-        found = {
-            name: self._check(name, Part(sid, duties.resource_or_default(sid).config))
-            for sid, names in duties.status.replicas.items()
-            for name in names
-        }
-        return {name: report for name, report in found.items() if report}
-
-    def _check(self, name: str, service: Part) -> ReplicaReport | str | None:
+    def check(self, name: str, service: Part) -> ReplicaReport | str | None:
         """Return the report to publish, or why there is none; None if this node has no replica."""
         try:
             driver, part = self._find_user(name, service)

@@ -13,7 +13,6 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.evidence.observations import Observations, PendingStart, Processes, Unknown
 from hacore.core.evidence.reset import find_reset_reasons
 from hacore.core.operations.driver import Config, ServiceError
@@ -26,7 +25,7 @@ from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
 from hacore.linux.shared_storage import SeenStorage
 from hacore.linux.tasks import BackgroundTask, Task
-from hacore.node.runtime.workers import Workers
+from hacore.node.runtime.job_host import JobHost
 from hacore.services.execution import OperationThread
 from hacore.services.execution.helper_process import Orphans, find_commands
 from hacore.services.local_host import LocalHost
@@ -64,20 +63,23 @@ WORKER_WAIT_S = 0.2
 class ServiceKiller:
     """Answers :class:`FindResetReasons`, :class:`KillServices` and :class:`EndOrphans` for one node."""
 
-    def __init__(self, workers: Workers) -> None:
+    def __init__(self, workers: JobHost) -> None:
         self._workers = workers
         self._orphans = Orphans(workers.home)
         self._storage = SeenStorage(workers.home / "shared-storage")
         self._storage_search = BackgroundTask(self._storage.update, "storage search")
         self.safety_tasks = {"search for shared storage": self._storage_search}
-        self._duties: NodeDuties | None = None
+        self._duties: object = None
         self._reset = ResetRecord(workers.home)
         self._attempt: Task | None = None
         self._verified: set[str] | None = None
         """The services of the last attempt, once it has succeeded."""
 
-    def record_storage(self, duties: NodeDuties) -> None:
-        """Begin a search for shared storage if one is due, because a fault may hide that storage before the kill."""
+    def record_storage(self, duties: object) -> None:
+        """Begin a search for shared storage if one is due, because a fault may hide that storage before the kill.
+
+        Another object as ``duties`` makes the search due at once.
+        """
         self._storage_search.start_if_due(STORAGE_INTERVAL_S if duties is self._duties else 0.0)
         self._duties = duties
 

@@ -30,7 +30,7 @@ from hacore.core.protocol.job_requests import (
     StopCopy,
 )
 from hacore.linux.tasks import Task, TaskRunner, start_all
-from hacore.node.runtime.workers import Workers
+from hacore.node.runtime.job_host import JobHost
 from hacore.services import container_ownership
 from hacore.services.container_ownership import Definition
 from hacore.services.engines import run_stop_command
@@ -42,7 +42,7 @@ from hacore.services.public_problems import make_problem
 class ServiceFinder:
     """Answers :class:`FindServices`. ``wake`` is set when a search has ended."""
 
-    def __init__(self, workers: Workers, wake: threading.Event) -> None:
+    def __init__(self, workers: JobHost, wake: threading.Event) -> None:
         self._workers = workers
         self._tasks = TaskRunner[Outcome](wake)
 
@@ -67,7 +67,7 @@ class ServiceFinder:
 class EndFinder:
     """Answers :class:`CheckEnds`. ``wake`` is set when a search has found an end."""
 
-    def __init__(self, workers: Workers, wake: threading.Event) -> None:
+    def __init__(self, workers: JobHost, wake: threading.Event) -> None:
         self._workers = workers
         self._tasks = TaskRunner[Receipt](wake, lambda receipt: receipt.has_ended)
 
@@ -90,7 +90,7 @@ NO_NODE = "_none"
 class CopyFinder(CopySearch):
     """Answers :class:`FindCopies` and :class:`StopCopy`. ``wake`` is set when the LRM must act on an outcome."""
 
-    def __init__(self, workers: Workers, wake: threading.Event, *, shares_machine: bool) -> None:
+    def __init__(self, workers: JobHost, wake: threading.Event, *, shares_machine: bool) -> None:
         super().__init__(workers, shares_machine=shares_machine)
         self.workers = workers
         self._turns = threading.Semaphore(MAX_PROBES)

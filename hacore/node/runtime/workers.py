@@ -51,10 +51,12 @@ from hacore.linux.clock import now_s
 from hacore.linux.error_log import ErrorLog
 from hacore.linux.tasks import Task, drain
 from hacore.node.reports.monitoring import ExitWatcher, HealthChecks
+from hacore.node.runtime.job_host import JobHost
 from hacore.node.runtime.mount_keeper import MountKeeper
 from hacore.node.trace.recorder import Trace
 from hacore.services import known_secrets
 from hacore.services.execution import CancelledError, OperationThread, await_turn, raise_if_cancelled
+from hacore.services.file_system_faults import add_file_system_fault
 from hacore.services.last_output import read_last_output
 from hacore.services.local_host import LocalHost
 from hacore.services.public_problems import make_problem
@@ -111,7 +113,7 @@ class _LastOutput:
         return self._completed
 
 
-class Workers(LocalHost):
+class Workers(JobHost):
     """Starts workers and the tasks of their parts, and collects their outcomes.
 
     Routine monitors take turns, MAX_PROBES at a time. The LRM limits all other jobs. ``wake`` is called after each
@@ -150,9 +152,7 @@ class Workers(LocalHost):
         self._cancelling = threading.Lock()
         """Keeps a worker from beginning a task that :meth:`cancel` would miss."""
         self.copy_threads: dict[str, OperationThread] = {}
-        """By service: the last search for a second copy, or its stop, unless a worker has followed."""
         self.unfinished: dict[str, Start | Migrate] = {}
-        """By service: the start or migration that is in progress, or was when its worker was cancelled."""
 
     def spawn(self, request: Spawn) -> None:
         permit = self.permits.accept(request.permit)
@@ -350,6 +350,14 @@ class Workers(LocalHost):
     ) -> None:
         if self._mounts:
             self._mounts.require_storage(Service(self, sid, config, holds), part, is_started=is_started)
+
+    def examine_failure(self, job: Job, config: Config, part: Part, reason: Reason, /) -> Reason:
+        # A first crash is restarted at once. If the fault lasts, the next failure gets the whole examination.
+        is_hurried = job.state == "watch" and not (job.is_start_withheld or job.crash_looping)
+        with suppress(ServiceError):
+            service = Service(self, job.sid, config, job.holds)
+            return add_file_system_fault(service, part, reason, self.home, self.node, is_hurried=is_hurried)
+        return reason
 
     def report_problem(self, sid: str, problem: BaseException) -> None:
         published = self._problems[sid] = make_problem(problem)

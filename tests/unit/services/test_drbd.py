@@ -11,6 +11,7 @@ from hacore.core.documents.manager_status import Status
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import Settings
 from hacore.core.operations.driver import Part, ServiceError, StartRefusedError
+from hacore.node.runtime.replica_collector import ReplicaCollector
 from hacore.node.runtime.replica_keeper import ReplicaKeeper
 from hacore.services import drbd
 from hacore.services.drbd import DrbdDriver
@@ -176,9 +177,9 @@ def test_primary_without_its_peer_keeps_the_peer_from_starting(files: Path) -> N
     status = Status(replicas={SID: [SID]})
     duties = NodeDuties("alpha", status, {SID: Resource("alpha")}, LrmStatus("active", 0), Settings())
     with closing(SqliteStore(files.with_name("store"), 60)) as store:
-        alpha, beta = (ReplicaKeeper(files.parent, node, 1, lambda: store, print) for node in ("alpha", "beta"))
+        alpha, beta = (ReplicaKeeper(files.parent, node, lambda: store, print) for node in ("alpha", "beta"))
         beta.require_current([Part(SID, {})])
-        assert list(alpha.collect(duties)) == [SID]
+        assert list(ReplicaCollector(alpha, 1).collect(duties)) == [SID]
         alpha.require_current([Part(SID, {})])
         with pytest.raises(StartRefusedError):
             beta.require_current([Part(SID, {})])
