@@ -27,6 +27,7 @@ from hacore.core.documents.document_keys import (
     ADMITTED,
     FORMAT_KEY,
     MEMBERS,
+    NEEDED_MOUNTS,
     OWNERS,
     PEERS,
     RESOURCES,
@@ -40,7 +41,6 @@ from hacore.core.documents.document_keys import (
 from hacore.core.documents.late_mounts import has_shared_late_mount, list_asked_uuids
 from hacore.core.documents.lrm_status import RELEASE_MODES, LrmStatus, is_from_this_boot
 from hacore.core.documents.manager_status import Status, status_of
-from hacore.core.documents.needed_mounts import NEEDED_MOUNTS
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import (
     CHECKS_REPORT,

@@ -15,6 +15,7 @@ from hacore.core.documents.document_keys import (
     DISMISSED,
     DYNAMIC_STATS,
     LISTENERS,
+    NEEDED_MOUNTS,
     OWNERS,
     PAIR_KEY,
     RULES,
@@ -31,7 +32,7 @@ from hacore.core.documents.document_types import (
 )
 from hacore.core.documents.generation import GENERATION_KEY, Generation
 from hacore.core.documents.load_figures import DynamicStats, StaticStats
-from hacore.core.documents.needed_mounts import NEEDED_MOUNTS, NeededMounts
+from hacore.core.documents.needed_mounts import NeededMounts
 from hacore.core.documents.node_reports import NodeReport
 from hacore.core.documents.notices import NOTICES, Notices
 from hacore.core.documents.operator_documents import Update

@@ -19,6 +19,7 @@ LISTENERS = f"{PEERS}node/"
 PAIR_KEY = f"{PEERS}pair"
 """This document exists while the cluster is a pair: see hacore.core.documents.shape."""
 RULES = "rules"
+NEEDED_MOUNTS = "needed_mounts"
 STATIC_STATS = "stats/static"
 DYNAMIC_STATS = "stats/dynamic"
 

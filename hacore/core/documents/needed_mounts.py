@@ -11,10 +11,9 @@ from collections.abc import Set
 from msgspec import Struct
 
 from hacore.core.documents.document_codec import convert, dump
+from hacore.core.documents.document_keys import NEEDED_MOUNTS
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Snapshot
-
-NEEDED_MOUNTS = "needed_mounts"
 
 
 class NeededMounts(Struct, frozen=True, omit_defaults=True):

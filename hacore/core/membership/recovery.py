@@ -13,9 +13,8 @@ from contextlib import suppress
 
 from hacore.core.daemons.takeover import Takeover, distrust_replicas
 from hacore.core.documents.disk_records import IDENTITIES
-from hacore.core.documents.document_keys import MEMBERS, RESOURCES, RULES, SETTINGS, STATIC_STATS
+from hacore.core.documents.document_keys import MEMBERS, NEEDED_MOUNTS, RESOURCES, RULES, SETTINGS, STATIC_STATS
 from hacore.core.documents.generation import OUTDATED_FILE, choose_generation
-from hacore.core.documents.needed_mounts import NEEDED_MOUNTS
 from hacore.core.documents.shape import find_host
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.evidence.observations import EtcdMember

@@ -22,10 +22,18 @@ from msgspec.structs import fields, replace
 
 from hacore.core.documents.disk_records import IDENTITIES
 from hacore.core.documents.document_catalog import find_entry
-from hacore.core.documents.document_keys import COMMANDS, DYNAMIC_STATS, MEMBERS, RESOURCES, RULES, SETTINGS, UPDATE
+from hacore.core.documents.document_keys import (
+    COMMANDS,
+    DYNAMIC_STATS,
+    MEMBERS,
+    NEEDED_MOUNTS,
+    RESOURCES,
+    RULES,
+    SETTINGS,
+    UPDATE,
+)
 from hacore.core.documents.document_types import Lifetime
 from hacore.core.documents.instructions import MoveInstruction, NodeInstruction, ServiceInstruction, find_instruction
-from hacore.core.documents.needed_mounts import NEEDED_MOUNTS
 from hacore.core.documents.redaction import hide_document
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.secret_detector import is_secret

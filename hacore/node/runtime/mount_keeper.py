@@ -13,7 +13,8 @@ from msgspec import Struct
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.needed_mounts import NEEDED_MOUNTS, NeededMounts, needed_mounts_of
+from hacore.core.documents.document_keys import NEEDED_MOUNTS
+from hacore.core.documents.needed_mounts import NeededMounts, needed_mounts_of
 from hacore.core.operations.driver import Config, Part, ServiceError, as_service_error, with_timeouts_of
 from hacore.core.operations.service import Service
 from hacore.core.protocol.store_requests import Conflict, Snapshot

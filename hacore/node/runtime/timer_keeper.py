@@ -29,7 +29,7 @@ from hacore.node.stores import Store, StoreError
 from hacore.services.execution import pause
 from hacore.services.registry import list_parts
 from hacore.services.unit import SystemdDriver
-from hacore.services.unit.timer_unit import observe_timer, write_stamp
+from hacore.services.unit.timer_runs import observe_timer, write_stamp
 
 STORE_TRIES = 3
 MAX_CLOCK_WAIT_S = 20.0

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from hacore.core.documents.needed_mounts import NEEDED_MOUNTS
+from hacore.core.documents.document_keys import NEEDED_MOUNTS
 from hacore.core.findings.codes import WarningCode
 from tests.support.cluster_operator import CommandError, quote
 from tests.support.clusters.systemd_cluster import TwoNodeCluster

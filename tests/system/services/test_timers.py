@@ -141,7 +141,7 @@ def test_timer_whose_runs_cannot_move_starts_only_after_the_printed_command(
 
 def observe(machine: UnitMachine) -> TimerObservation:
     call = "msgspec.json.encode(it.observe_timer('', 'it.timer', 'it.service')).decode()"
-    printed = machine.run(*PYTHON, "-c", f"import msgspec, hacore.services.unit.timer_unit as it; print({call})")
+    printed = machine.run(*PYTHON, "-c", f"import msgspec, hacore.services.unit.timer_runs as it; print({call})")
     return msgspec.json.decode(printed.stdout, type=TimerObservation)
 
 
