@@ -1,8 +1,7 @@
-"""Count the lines on which "never twice" depends. `make lint` prints the count.
+"""Count the lines on which "never twice" rests. `make lint` prints the count.
 
-They are the modules that a node's programs import, without those of :data:`PROPOSING` and
-:data:`NOT_NEEDED_FOR_SAFETY`. So a new module counts until it is listed there. Lines include comments and blank lines.
-Exits with 1 if a node uses a module of :data:`VERDICT_PACKAGES` that the simulator does not.
+The import contract ``trust`` defines these modules: see :mod:`tools.trust_contract`. Lines include comments and blank
+lines. Exits with 1 if a node uses a module of :data:`VERDICT_PACKAGES` that the simulator does not.
 
 `make test-safety` demands tests for more: see :func:`find_safety_modules`.
 """
@@ -17,24 +16,31 @@ from pathlib import Path
 
 import grimp
 
+from tools.trust_contract import TrustContract, is_below
+
 NODE_PACKAGES = ("hacore.node.runtime", "hacore.node.reporter", "hacore.services", "hacore.proxmox")
 """All their modules run on nodes, including those that are loaded by name or run as scripts."""
-OPERATORS_PACKAGE = "hacore.admin"
 SIMULATOR = "hacore_lab.sim.faults.campaign"
 VERDICT_PACKAGES = ("hacore.core.evidence.", "hacore.core.operations.")
 
-PROPOSING = (
-    "core.daemons.*",
-    "core.manager.*",
-    "core.supervision.*",
-    "core.findings.*",
-    *(f"core.protocol.tables.{name}_table" for name in ("crm", "lrm", "service", "node", "gate", "worker", "part")),
-)
-"""Patterns of the modules below ``hacore`` whose mistakes the interlock refuses: see `make slips`."""
-TRUSTED_DAEMONS = ("takeover", "replica_runs", "assignments", "start_permissions")
-"""The exceptions. The interlock does not check takeovers, replicas, the settings of jobs, or units' permissions."""
+PARTS = {
+    "interlock": ("interlock",),
+    "holds and observers": ("services.holds", "core.evidence", "core.operations"),
+    "types": ("services", "proxmox.guests"),
+    "cluster": (
+        "core.membership",
+        *(f"core.daemons.{name}" for name in ("takeover", "replica_runs")),
+        *(f"core.documents.{name}" for name in ("generation", "replica_records", "shape")),
+        *(f"core.protocol.tables.{name}_table" for name in ("replica", "takeover")),
+        *(f"node.runtime.{name}" for name in ("generation_watch", "member_host", "shape_keeper", "takeover_host")),
+        *(f"node.runtime.replica_{name}" for name in ("claims", "keeper")),
+        "node.stores.etcd_admin",
+    ),
+}
+"""The packages and modules below ``hacore`` by part. A module belongs to the first part that has it."""
+OTHER_PART = "platform"
 
-NOT_NEEDED_FOR_SAFETY = {
+NOT_IN_SAFETY_TESTS = {
     "they record, report and monitor, and no safety property depends on their output": (
         "node.history.*",
         "node.trace.*",
@@ -65,12 +71,10 @@ NOT_NEEDED_FOR_SAFETY = {
         "node.stores.etcd_ranking",
         "node.stores.etcd_watch",
     ),
-    "nodes use them only for placement; the rest serves operators' commands, which are not counted": (
-        "services.libvirt.guest_advice",
-    ),
-    "the count is for real machines with etcd, which use no other store": ("proxmox.backend", "proxmox.pmxcfs*"),
+    "nodes use them only for placement; the rest serves operators' commands": ("services.libvirt.guest_advice",),
+    "machines with etcd use no other store": ("proxmox.backend", "proxmox.pmxcfs*"),
 }
-"""Patterns of modules below ``hacore``, by the reason."""
+"""Patterns of the modules below ``hacore`` for which `make test-safety` demands no calls, by the reason."""
 
 NOT_TRACED_ON_EACH_CHANGE = {
     "test_pending_writes.py and test_disks.py run them as programs, with options of Python that exclude the tracer": (
@@ -94,21 +98,16 @@ def _add_imports(graph: grimp.ImportGraph, modules: Iterable[str]) -> set[str]:
     return {found for module in modules for found in (module, *graph.find_upstream_modules(module))}
 
 
-def is_needed_for_safety(module: str) -> bool:
-    patterns = (pattern for patterns in NOT_NEEDED_FOR_SAFETY.values() for pattern in patterns)
+def needs_safety_tests(module: str) -> bool:
+    patterns = (pattern for patterns in NOT_IN_SAFETY_TESTS.values() for pattern in patterns)
     return not any(fnmatchcase(module, f"hacore.{pattern}") for pattern in patterns)
 
 
-def is_trusted(module: str) -> bool:
-    is_proposing = any(fnmatchcase(module, f"hacore.{pattern}") for pattern in PROPOSING)
-    is_excepted = module.removeprefix("hacore.core.daemons.") in TRUSTED_DAEMONS
-    return is_needed_for_safety(module) and (is_excepted or not is_proposing)
-
-
 def find_safety_modules(graph: grimp.ImportGraph) -> set[str]:
-    """Return all modules of hacore, simulated or not, except for operators' tools and those not needed for safety."""
-    tools = {OPERATORS_PACKAGE, *graph.find_descendants(OPERATORS_PACKAGE)}
-    return set(filter(is_needed_for_safety, graph.find_descendants("hacore") - tools))
+    """Return all modules of hacore, trusted or not, except for operators' tools and :data:`NOT_IN_SAFETY_TESTS`."""
+    tools = TrustContract.load().operator_modules
+    modules = graph.find_descendants("hacore")
+    return {module for module in modules if needs_safety_tests(module) and not is_below(module, tools)}
 
 
 def list_untraced() -> set[str]:
@@ -121,13 +120,16 @@ def locate_source(module: str) -> Path:
     return path.with_suffix(".py") if path.with_suffix(".py").exists() else path / "__init__.py"
 
 
+def find_part(module: str) -> str:
+    name = module.removeprefix("hacore.")
+    return next((part for part, packages in PARTS.items() if is_below(name, packages)), OTHER_PART)
+
+
 def count_lines(modules: Iterable[str]) -> Counter[str]:
-    """Return the lines of these modules by package."""
-    lines = Counter[str]()
+    """Return the lines of these modules by part."""
+    lines = Counter(dict.fromkeys((*PARTS, OTHER_PART), 0))
     for module in modules:
-        source = locate_source(module)
-        part = "/".join(source.parent.parts[1:3]) or "hacore"
-        lines[part] += len(source.read_text().splitlines())
+        lines[find_part(module)] += len(locate_source(module).read_text().splitlines())
     return lines
 
 
@@ -137,11 +139,15 @@ def build_graph() -> grimp.ImportGraph:
 
 def main() -> None:
     graph = build_graph()
+    contract = TrustContract.load()
+    trusted = contract.list_trusted(graph)
+    lines = count_lines(trusted)
+    print(f'"Never twice" rests on {lines.total():,} lines:')
+    print("  " + ", ".join(f"{part} {count:,}" for part, count in lines.items()))
+    assembling = count_lines(contract.assembling_modules).total()
+    unseen = count_lines(trusted - _add_imports(graph, [SIMULATOR])).total()
+    print(f"  Of these, {assembling:,} assemble the processes, and the simulator does not import {unseen:,}.")
     unsimulated = find_unsimulated(graph)
-    lines = count_lines(filter(is_trusted, find_node_modules(graph)))
-    unseen = count_lines(filter(is_trusted, unsimulated)).total()
-    print(f'"Never twice" depends on {lines.total():,} lines, of which the simulator does not run {unseen:,}:')
-    print("  " + ", ".join(f"{part} {count:,}" for part, count in lines.most_common()))
     if verdicts := sorted(module for module in unsimulated if module.startswith(VERDICT_PACKAGES)):
         sys.exit(f"{', '.join(verdicts)}: used by nodes, but not by the simulator; call its verdicts in hacore_lab/sim")
 

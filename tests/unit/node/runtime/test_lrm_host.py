@@ -10,9 +10,10 @@ from hacore.admin.machine.first_documents import create
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.document_codec import dump
+from hacore.core.documents.document_keys import NEEDED_MOUNTS
 from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import ServiceRecord, Status
-from hacore.core.documents.needed_mounts import NEEDED_MOUNTS, NeededMounts
+from hacore.core.documents.needed_mounts import NeededMounts
 from hacore.core.documents.replica_records import record_key
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.settings_document import Settings
