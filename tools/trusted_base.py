@@ -30,7 +30,7 @@ PARTS = {
     "cluster": (
         "core.membership",
         *(f"core.daemons.{name}" for name in ("takeover", "replica_runs")),
-        *(f"core.documents.{name}" for name in ("generation", "replica_records", "shape")),
+        *(f"core.documents.{name}" for name in ("generation", "registration", "replica_records", "shape")),
         *(f"core.protocol.tables.{name}_table" for name in ("replica", "takeover")),
         *(f"node.runtime.{name}" for name in ("generation_watch", "member_host", "shape_keeper", "takeover_host")),
         *(f"node.runtime.replica_{name}" for name in ("claims", "keeper")),

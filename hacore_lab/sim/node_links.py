@@ -12,8 +12,8 @@ from typing import Any
 from msgspec import Struct
 
 from hacore.core.documents.document_keys import lrm_key
+from hacore.core.documents.registration import MachineBoot, MachineRefusedError, Registration
 from hacore.core.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
-from hacore.core.membership.registration import MachineBoot, MachineRefusedError, Registration
 from hacore.core.protocol.lease_requests import AskPeers, LeaseMessage, SendAgreement
 from hacore.core.protocol.power_requests import (
     CollectPowerOnOutcomes,

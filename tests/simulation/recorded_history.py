@@ -9,7 +9,7 @@ from typing import Any
 
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import machine_key
-from hacore.core.membership.registration import MachineBoot
+from hacore.core.documents.registration import MachineBoot
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.round_requests import EmitEvent
 from hacore.node.history.cluster_history import MAX_BYTES, Entry

@@ -20,12 +20,12 @@ from hacore.admin.explain.node_findings import check_crash_coverage
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT, DEVICES_REPORT, PREREQUISITES_REPORT
+from hacore.core.documents.registration import Registration, advise_refused_machine
 from hacore.core.documents.resources import resources_of
 from hacore.core.documents.settings_document import Settings, settings_of
 from hacore.core.findings.codes import Finding, WarningCode
 from hacore.core.findings.phrases import join_texts
 from hacore.core.manager.dry_run import with_documents
-from hacore.core.membership.registration import Registration, advise_refused_machine
 from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.store_requests import Snapshot, Unavailable

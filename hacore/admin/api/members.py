@@ -16,6 +16,7 @@ from hacore.admin.api.write_path import write_configuration
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
 from hacore.core.documents.generation import generation_of, is_missing
 from hacore.core.documents.node_list import node_names_of
+from hacore.core.documents.registration import MachineBoot, Registration, machine_of
 from hacore.core.documents.rule_edits import keep_nodes
 from hacore.core.documents.rule_text import describe_rule
 from hacore.core.documents.settings_document import Settings
@@ -23,7 +24,6 @@ from hacore.core.documents.shape import etcd_urls_of, find_host
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.findings.codes import Finding, refuse_failures
 from hacore.core.membership.machine_requests import RemoveEtcdMember
-from hacore.core.membership.registration import MachineBoot, Registration, machine_of
 from hacore.core.membership.shape_changes import remove_voter
 from hacore.interlock.locks import agent_lock_key
 from hacore.node.config.directory import read_node_names, read_settings, timing_of

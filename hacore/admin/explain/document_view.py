@@ -27,6 +27,7 @@ from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT, COPIES_REPORT, REPLICAS_REPORT, describe_defects
 from hacore.core.documents.operator_documents import Command
 from hacore.core.documents.progress import is_stalled, read_progress
+from hacore.core.documents.registration import find_refused_machines
 from hacore.core.documents.replica_records import ReplicaReport, read_current
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.rule_index import close_transitively
@@ -49,7 +50,6 @@ from hacore.core.manager.queries import (
 from hacore.core.manager.remedies import explain_quorum_cost
 from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.standbys import Standby
-from hacore.core.membership.registration import find_refused_machines
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.heartbeats import heartbeat_key
 from hacore.core.protocol.reasons import Reason

@@ -26,12 +26,12 @@ from hacore.core.documents.node_reports import (
 from hacore.core.documents.operator_documents import update_of
 from hacore.core.documents.power_cuts import power_cut_key, power_cut_of
 from hacore.core.documents.progress import describe_stall
+from hacore.core.documents.registration import advise_refused_machine
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.evidence.reset import explain_uncovered_crash
 from hacore.core.findings.codes import Finding, Findings, WarningCode
 from hacore.core.findings.phrases import Remedy, advise_command, join_remedies
 from hacore.core.findings.traits import Source
-from hacore.core.membership.registration import advise_refused_machine
 from hacore.core.protocol.heartbeats import has_departed, is_switched_off
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.tables.service_table import SERVICE

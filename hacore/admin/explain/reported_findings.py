@@ -31,11 +31,11 @@ from hacore.core.documents.names import join_names
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import LOST_MACHINES_REPORT, TASK_REPORTS, Autostart, hangs_of
 from hacore.core.documents.operator_documents import dismissed_of
+from hacore.core.documents.registration import machine_of
 from hacore.core.documents.settings_document import settings_of
 from hacore.core.documents.unowned import list_unowned_autostarts
 from hacore.core.findings.codes import Finding, Findings, WarningCode
 from hacore.core.findings.phrases import IF_OWN_ETCD, Remedy, advise_command, join_remedies
-from hacore.core.membership.registration import machine_of
 from hacore.core.protocol.job_requests import Facility
 from hacore.core.protocol.store_requests import Snapshot
 

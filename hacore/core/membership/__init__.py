@@ -2,6 +2,4 @@
 
 They are generators of requests, like the daemons. So the same code runs on a machine and in the simulator, which can
 crash the process or the machine after each request.
-
-The package also has the registration, which decides which machine may run as a node.
 """

@@ -19,6 +19,7 @@ from hacore.core.documents.names import join_names
 from hacore.core.documents.node_list import node_names_of
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack, find_last_reason
 from hacore.core.documents.operator_documents import commands_of, update_of
+from hacore.core.documents.registration import machine_of
 from hacore.core.documents.rule_compiler import compile_rules
 from hacore.core.documents.rule_text import describe_effect
 from hacore.core.documents.rules import NodeCheck, StartOrder, rules_of
@@ -26,7 +27,6 @@ from hacore.core.documents.validation import DocumentFilter, valid_value
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_checks import read_checks
 from hacore.core.manager.remedies import find_faults
-from hacore.core.membership.registration import machine_of
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.reasons import MAX_ADVICE_LENGTH, Cause, Reason
 from hacore.core.protocol.requests import JSON, Request

@@ -1,6 +1,6 @@
 """A machine joins as a node: it is identified and registered, and the timing of its daemons is chosen.
 
-The rules are in :mod:`hacore.core.membership.registration` and :mod:`hacore.core.manager.node_lifecycle`.
+The rules are in :mod:`hacore.core.documents.registration` and :mod:`hacore.core.manager.node_lifecycle`.
 
 This is the first program of a node's main process. It needs the store's driver and the documents, which take more
 memory than all of :mod:`hacore.node.runtime.supervisor`. So the process then executes that program.
@@ -17,6 +17,7 @@ from contextlib import closing
 from functools import cached_property
 from pathlib import Path
 
+from hacore.core.documents.registration import MachineBoot, MachineRefusedError, Registration
 from hacore.core.documents.stored_format import (
     explain_newer_store,
     explain_unsupported_nodes,
@@ -26,7 +27,6 @@ from hacore.core.documents.timing_records import timing_key
 from hacore.core.errors import IncompatibleVersionError
 from hacore.core.manager.commands import end_shutdown
 from hacore.core.manager.node_lifecycle import TimingChange
-from hacore.core.membership.registration import MachineBoot, MachineRefusedError, Registration
 from hacore.core.protocol import previous_release
 from hacore.core.protocol.durations import TimingError
 from hacore.core.protocol.store_requests import Committed, Snapshot, Transact, Unavailable

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hacore.core.documents.document_keys import FORMAT_KEY, machine_key
+from hacore.core.documents.registration import machine_of
 from hacore.core.documents.stored_format import has_present_format
-from hacore.core.membership.registration import machine_of
 from hacore.core.protocol import previous_release
 from hacore.core.protocol.requests import JSON
 from hacore.core.protocol.store_requests import Committed, Conflict, Snapshot, Unavailable

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from hacore.core.membership.registration import find_refused_machines, machine_of
+from hacore.core.documents.registration import find_refused_machines, machine_of
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.tracing import traced_in_long_tests

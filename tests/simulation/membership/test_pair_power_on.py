@@ -4,8 +4,8 @@ import pytest
 
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import SETTINGS, machine_key
+from hacore.core.documents.registration import MachineBoot
 from hacore.core.documents.settings_document import NEW_CLUSTER_SETTINGS
-from hacore.core.membership.registration import MachineBoot
 from hacore.core.protocol.job_requests import Facility
 from tests.simulation.daemons.simulated_machines import PEERS, Pair
 from tests.simulation.tracing import traced_in_long_tests

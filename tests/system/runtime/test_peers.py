@@ -23,8 +23,8 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import SECRET_KEY, listener_key, machine_key
 from hacore.core.documents.generation import GENERATION_KEY, Generation
 from hacore.core.documents.node_list import LOOPBACK
+from hacore.core.documents.registration import MachineBoot
 from hacore.core.findings.codes import WarningCode
-from hacore.core.membership.registration import MachineBoot
 from hacore.core.protocol.lease_requests import (
     AskPeers,
     CollectAgreements,

@@ -7,7 +7,7 @@ import pytest
 from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RESOURCES, machine_key
 from hacore.core.documents.findings_report import DISK_NAMES, POOLS, REPORTER_PURPOSE
-from hacore.core.membership.registration import MachineBoot
+from hacore.core.documents.registration import MachineBoot
 from tests.support.reported import report_fact
 from tests.unit.admin.cli.fake_cluster import FakeCluster
 

@@ -14,10 +14,10 @@ from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_version_risk
 from hacore.core.documents.document_keys import MEMBERS, PAIR_KEY, RESOURCES, SETTINGS
 from hacore.core.documents.node_reports import Autostart
+from hacore.core.documents.registration import Registration
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.findings.codes import WarningCode
 from hacore.core.findings.traits import Subject
-from hacore.core.membership.registration import Registration
 from hacore.core.protocol.store_requests import Snapshot, Unavailable
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError, etcd

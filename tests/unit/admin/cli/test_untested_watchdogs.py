@@ -9,8 +9,8 @@ from hacore.core.documents.document_keys import STATUS, machine_key
 from hacore.core.documents.findings_report import (
     UNTESTED_WATCHDOG,
 )
+from hacore.core.documents.registration import MachineBoot
 from hacore.core.findings.codes import WarningCode
-from hacore.core.membership.registration import MachineBoot
 from tests.support.reported import report_fact
 from tests.unit.admin.cli.fake_cluster import NODES, FakeCluster
 

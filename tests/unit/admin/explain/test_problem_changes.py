@@ -11,8 +11,8 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import RESOURCES, machine_key
 from hacore.core.documents.findings_report import AUTHORITY, LOST_PATHS, REPORTER_PURPOSE
 from hacore.core.documents.notices import Notice, Notification
+from hacore.core.documents.registration import MachineBoot
 from hacore.core.findings.codes import Finding, WarningCode
-from hacore.core.membership.registration import MachineBoot
 from hacore.core.protocol.store_requests import Votes
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.reporter.inspections.disk_space import warn_of_full_disk

@@ -10,9 +10,9 @@ from hacore.core.documents.document_codec import dump
 from hacore.core.documents.document_keys import DISMISSED, machine_key
 from hacore.core.documents.findings_report import AUTHORITY, LOST_PATHS, REPORTER_PURPOSE, LostPath
 from hacore.core.documents.migrations import migrate
+from hacore.core.documents.registration import MachineBoot
 from hacore.core.documents.unowned import has_other_starter
 from hacore.core.findings.codes import WarningCode
-from hacore.core.membership.registration import MachineBoot
 from hacore.node.reporter.inspections.disk_space import warn_of_full_disk
 from hacore.node.reporter.inspections.watchdog_doubts import warn_of_softdog
 from tests.support.finding_examples import EXAMPLES, SECOND_NETWORK, WEB, Example

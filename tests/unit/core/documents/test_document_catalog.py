@@ -7,9 +7,9 @@ from hacore.core.documents.document_catalog import DOCUMENT_TYPES, find_entry, l
 from hacore.core.documents.document_types import ESSENTIAL_TYPES, KNOWN_OUTCOMES, KNOWN_STATES, find_essential_type
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANGS_REPORT, NodeReport
 from hacore.core.documents.power_cuts import power_cut_key
+from hacore.core.documents.registration import refused_key
 from hacore.core.documents.timing_records import timing_key
 from hacore.core.membership.departure import CLAIM_KEY
-from hacore.core.membership.registration import refused_key
 from hacore.core.protocol.previous_release import mark_registration
 from hacore.core.protocol.store_requests import Document, Snapshot
 from hacore.core.protocol.tables.disarm_table import DISARM

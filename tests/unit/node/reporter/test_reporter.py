@@ -17,8 +17,8 @@ from hacore.core.documents.findings_report import ADDRESSES, has_inspection_fail
 from hacore.core.documents.lrm_status import is_from_this_boot
 from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.documents.node_reports import BOOT_STARTERS_REPORT, FINDINGS_REPORT
+from hacore.core.documents.registration import MachineBoot
 from hacore.core.findings.codes import Finding, Findings, WarningCode
-from hacore.core.membership.registration import MachineBoot
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import Config, open_store

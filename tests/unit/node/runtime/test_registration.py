@@ -14,8 +14,8 @@ from hacore.core.documents.document_keys import FORMAT_KEY, STATUS
 from hacore.core.documents.manager_status import Status, status_of
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.node_reports import Lack
+from hacore.core.documents.registration import MachineBoot, MachineRefusedError, Registration, machine_of
 from hacore.core.documents.validation import keep_unread_parts, leave_out_invalid
-from hacore.core.membership.registration import MachineBoot, MachineRefusedError, Registration, machine_of
 from hacore.core.protocol import previous_release
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.store_requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
