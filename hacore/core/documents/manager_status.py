@@ -15,7 +15,7 @@ from hacore.core.protocol.store_requests import Snapshot
 NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})
 """The states of a record in which its service is known not to run."""
 UNREADABLE = "unreadable"
-"""The state of a record if it or the service's configuration is invalid: see hacore.core.documents.validation."""
+"""The state of a record if it or its service's configuration is invalid: see hacore.core.documents.snapshot_filter."""
 
 
 class ServiceRecord(Struct, omit_defaults=True):
@@ -218,7 +218,7 @@ class Status(Struct, omit_defaults=True):
     """The nodes that have not returned since the last shutdown ended, and may still be booting."""
     replicas: dict[str, list[str]] = {}
     """By service: the names of its replicated data, for readers without drivers. See
-    hacore.core.documents.node_reports."""
+    hacore.core.documents.replica_records."""
     required_runs: dict[str, dict[str, str]] = {}
     """By required service that runs: its ``ServiceReport.start_id`` by node. See hacore.core.manager.dependencies."""
     dependent_stops: dict[str, str] = {}

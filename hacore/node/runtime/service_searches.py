@@ -12,7 +12,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from hacore.core.daemons.assignments import MAX_PROBES
 from hacore.core.documents.hold_names import ContainerName, UnitName, parse_hold, select_holds
 from hacore.core.evidence.verdicts import UNKNOWN, judge
 from hacore.core.operations.driver import Part, ServiceError, as_service_error
@@ -20,6 +19,7 @@ from hacore.core.operations.release import search_end
 from hacore.core.operations.searches import CopySearch, is_present, shows_copy
 from hacore.core.operations.service import Service
 from hacore.core.protocol.job_requests import (
+    MAX_PROBES,
     CheckEnds,
     FindCopies,
     FindServices,
@@ -30,19 +30,19 @@ from hacore.core.protocol.job_requests import (
     StopCopy,
 )
 from hacore.linux.tasks import Task, TaskRunner, start_all
-from hacore.node.reports.collectors import make_problem
-from hacore.node.runtime.workers import Workers
+from hacore.node.runtime.job_host import JobHost
 from hacore.services import container_ownership
 from hacore.services.container_ownership import Definition
 from hacore.services.engines import run_stop_command
 from hacore.services.execution import CancelledError, OperationThread, raise_if_cancelled
 from hacore.services.local_host import LocalHost
+from hacore.services.public_problems import make_problem
 
 
 class ServiceFinder:
     """Answers :class:`FindServices`. ``wake`` is set when a search has ended."""
 
-    def __init__(self, workers: Workers, wake: threading.Event) -> None:
+    def __init__(self, workers: JobHost, wake: threading.Event) -> None:
         self._workers = workers
         self._tasks = TaskRunner[Outcome](wake)
 
@@ -67,7 +67,7 @@ class ServiceFinder:
 class EndFinder:
     """Answers :class:`CheckEnds`. ``wake`` is set when a search has found an end."""
 
-    def __init__(self, workers: Workers, wake: threading.Event) -> None:
+    def __init__(self, workers: JobHost, wake: threading.Event) -> None:
         self._workers = workers
         self._tasks = TaskRunner[Receipt](wake, lambda receipt: receipt.has_ended)
 
@@ -90,7 +90,7 @@ NO_NODE = "_none"
 class CopyFinder(CopySearch):
     """Answers :class:`FindCopies` and :class:`StopCopy`. ``wake`` is set when the LRM must act on an outcome."""
 
-    def __init__(self, workers: Workers, wake: threading.Event, *, shares_machine: bool) -> None:
+    def __init__(self, workers: JobHost, wake: threading.Event, *, shares_machine: bool) -> None:
         super().__init__(workers, shares_machine=shares_machine)
         self.workers = workers
         self._turns = threading.Semaphore(MAX_PROBES)

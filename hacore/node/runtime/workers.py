@@ -12,12 +12,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, is_check
+from hacore.core.daemons.assignments import NodeDuties, is_check
 from hacore.core.daemons.worker import Worker, undetermined_outcome
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.operations.driver import Config, Part, ServiceError, is_duration, split_config, with_timeouts_of
 from hacore.core.operations.service import Service
 from hacore.core.protocol.job_requests import (
+    MAX_PROBES,
     CanMigrate,
     CollectOutcomes,
     ExitNotice,
@@ -50,14 +51,16 @@ from hacore.interlock.permits import Permits, PermitUse
 from hacore.linux.clock import now_s
 from hacore.linux.error_log import ErrorLog
 from hacore.linux.tasks import Task, drain
-from hacore.node.reports.collectors import make_problem
 from hacore.node.reports.monitoring import ExitWatcher, HealthChecks
+from hacore.node.runtime.job_host import JobHost
 from hacore.node.runtime.mount_keeper import MountKeeper
 from hacore.node.trace.recorder import Trace
 from hacore.services import known_secrets
 from hacore.services.execution import CancelledError, OperationThread, await_turn, raise_if_cancelled
+from hacore.services.file_system_faults import add_file_system_fault
 from hacore.services.last_output import read_last_output
 from hacore.services.local_host import LocalHost
+from hacore.services.public_problems import make_problem
 from hacore.services.registry import describe_service, find_driver, list_parts
 
 TURN_WAIT_S = 0.25
@@ -111,7 +114,7 @@ class _LastOutput:
         return self._completed
 
 
-class Workers(LocalHost):
+class Workers(JobHost):
     """Starts workers and the tasks of their parts, and collects their outcomes.
 
     Routine monitors take turns, MAX_PROBES at a time. The LRM limits all other jobs. ``wake`` is called after each
@@ -152,9 +155,7 @@ class Workers(LocalHost):
         self._cancelling = threading.Lock()
         """Keeps a worker from beginning a task that :meth:`cancel` would miss."""
         self.copy_threads: dict[str, OperationThread] = {}
-        """By service: the last search for a second copy, or its stop, unless a worker has followed."""
         self.unfinished: dict[str, Start | Migrate] = {}
-        """By service: the start or migration that is in progress, or was when its worker was cancelled."""
 
     def spawn(self, request: Spawn) -> None:
         permit = self.permits.accept(request.permit)
@@ -355,6 +356,14 @@ class Workers(LocalHost):
     ) -> None:
         if self._mounts:
             self._mounts.require_storage(Service(self, sid, config, holds), part, is_started=is_started)
+
+    def examine_failure(self, job: Job, config: Config, part: Part, reason: Reason, /) -> Reason:
+        # A first crash is restarted at once. If the fault lasts, the next failure gets the whole examination.
+        is_hurried = job.state == "watch" and not (job.is_start_withheld or job.crash_looping)
+        with suppress(ServiceError):
+            service = Service(self, job.sid, config, job.holds)
+            return add_file_system_fault(service, part, reason, self.home, self.node, is_hurried=is_hurried)
+        return reason
 
     def report_problem(self, sid: str, problem: BaseException) -> None:
         published = self._problems[sid] = make_problem(problem)
