@@ -62,9 +62,14 @@ class MasterInterlock:
         self._off: dict[str, PowerEvidence] = {}
         self._plan: tuple[object, RecordChange | None] = None, None
         """The last result of :meth:`find_record_change`, after its inputs."""
+        self._refused: set[str] = set()
+        """The :attr:`RecordChange.refused` that are not reported yet."""
 
     def read(self) -> RequestGenerator[Snapshot | Unavailable]:
         """Read all documents."""
+        refused = self._refused
+        self._refused = set()
+        yield from records.report_refusals(refused, self._node)
         answer = yield from ask(Read(("",)))
         self.read_s = yield from ask(Clock())
         if isinstance(answer, Snapshot):
@@ -216,6 +221,7 @@ class MasterInterlock:
         stays = {sid: off[node].stays.get(sid, 0) for node in off for sid in owners.select(node)}
         planner = RecordPlanner(self._snapshot, owners, homes, Knowledge(off=stays), wishes)
         change = planner.plan(self._owner_table, {*owners.services, *(homes or ())})
+        self._refused |= change.refused
         return change if change.owners != owners else None
 
 

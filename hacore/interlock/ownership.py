@@ -189,6 +189,7 @@ class Ownership:
             return Committed(snapshot.revision)
         planner = RecordPlanner(snapshot, self._owners, self._homes, self._gather_knowledge(), wishes)
         change = planner.plan(self._table, {*self._list_own(), *wishes.run})
+        yield from records.report_refusals(change.refused, self._node)
         answer: Committed | Conflict | Unavailable = Committed(snapshot.revision)
         if change.owners != self._owners or not self._is_current:
             answer = yield from self._write(snapshot, change)

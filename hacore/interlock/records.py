@@ -16,10 +16,12 @@ from msgspec.structs import replace
 from hacore.core.documents.document_keys import FORMAT_KEY, HOLDS, MEMBERS, OWNERS, RESOURCES, SETTINGS
 from hacore.core.protocol import previous_release
 from hacore.core.protocol.immutable import Immutable
-from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.requests import JSON, RequestGenerator
+from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import Action, CompiledTable, Fact, Table
 from hacore.interlock import owner_table as protocol
+from hacore.interlock.invariants import Evidence, backs_permit, keeps_nodes
 from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.interlock.owners import ABSENT, OwnerRecord, Owners, RecordState, read_members
 
@@ -32,6 +34,11 @@ MAX_STEPS = 12
 def has_records(snapshot: Snapshot) -> bool:
     """Whether the cluster keeps owner records. Once it does, not even the loss of its format ends that."""
     return snapshot[OWNERS].value is not None or previous_release.is_excluded(snapshot[FORMAT_KEY].value)
+
+
+def report_refusals(sids: Iterable[str], node: str) -> RequestGenerator[None]:
+    for sid in sorted(sids):
+        yield EmitEvent("interlock_refused", {"request": f"a change of the owner record of {sid}", "node": node})
 
 
 def read_homes(snapshot: Snapshot) -> dict[str, str] | None:
@@ -88,6 +95,13 @@ class RecordChange(Struct):
     """By service: its target."""
     overruled: dict[str, OwnerRecord] = {}
     """By service: the record that would have prevented its start."""
+    refused: set[str] = set()
+    """The services whose change would have violated an invariant."""
+
+    def refuse(self, sid: str) -> None:
+        self.startable.discard(sid)
+        self.movable.pop(sid, None)
+        self.refused.add(sid)
 
     def to_writes(self) -> dict[str, JSON]:
         return {OWNERS: msgspec.to_builtins(self.owners)}
@@ -112,7 +126,9 @@ class RecordPlanner(Struct):
         for sid in sorted(sids):
             before = services.get(sid, ABSENT)
             after = _Case(self, change, sid, before).settle(_compile(table))
-            if after == ABSENT:
+            if not self._keeps_invariants(sid, before, after, change):
+                change.refuse(sid)
+            elif after == ABSENT:
                 services.pop(sid, None)
             else:
                 services[sid] = after
@@ -121,6 +137,25 @@ class RecordPlanner(Struct):
         if self.knowledge.node:
             checks[agent_lock_key(self.knowledge.node)] = self.snapshot[agent_lock_key(self.knowledge.node)].revision
         return change
+
+    def _keeps_invariants(self, sid: str, before: OwnerRecord, after: OwnerRecord, change: RecordChange) -> bool:
+        known = self.knowledge
+        guarding_node = known.node if known.is_guarding else ""
+        if sid in change.startable and not backs_permit(after, guarding_node, ""):
+            return False
+        if sid in change.movable and not backs_permit(after, guarding_node, change.movable[sid]):
+            return False
+        is_managed = self.homes is None or sid in self.homes
+        if after == before or not is_managed or (self.owners.awaited and sid in change.overruled):
+            return True
+        if before == ABSENT:
+            before = OwnerRecord("frozen", (self.homes or {}).get(sid, ""), since=-1)
+        evidence = Evidence(
+            has_ended=before.since in {known.ended.get(sid), known.off.get(sid)},
+            is_fenced=self.has_lock_owner(before.node, FENCING_OWNER),
+            has_stayed=before.since == known.stayed.get(sid),
+        )
+        return keeps_nodes(before, after, evidence)
 
     def has_lock_owner(self, node: str, owner: str) -> bool:
         return Lock.from_document(self.snapshot[agent_lock_key(node)]).owner == owner

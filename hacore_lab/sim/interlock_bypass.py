@@ -26,6 +26,7 @@ from hacore.interlock.master_interlock import MasterInterlock
 from hacore.interlock.node_interlock import NodeInterlock
 from hacore.interlock.owner_table import OWNER
 from hacore.interlock.ownership import Ownership
+from hacore.interlock.records import RecordPlanner
 
 
 def _grant_all(table: Table, actions: Mapping[Fact, Action]) -> Table:
@@ -142,4 +143,11 @@ def without_interlock() -> Iterator[None]:
         patch.object(crm, "MasterInterlock", _PermissiveMasterInterlock),
         patch.object(crm.Crm, "__init__", _init_trusted_crm),
     ):
+        yield
+
+
+@contextmanager
+def without_invariants() -> Iterator[None]:
+    """Let the owner table decide alone, so that a run shows the harm of a wrong row."""
+    with patch.object(RecordPlanner, "_keeps_invariants", return_value=True):
         yield

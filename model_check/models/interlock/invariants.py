@@ -193,7 +193,7 @@ def _is_guarded(c: Interlock, version: Version, n: Expr) -> Expr:
 
 
 def _follows_stored(c: Interlock, version: Version, n: Expr) -> Expr:
-    """Return that others guard a record only as they place it anew, and take it away only on evidence."""
+    """Return that others guard a record only when they place it, and take it away only on evidence."""
     record = version.record
     is_same = (record.state == c.owner) & (record.home == c.home) & (record.target == c.target) & ~record.is_new
     is_ended = version.has_evidence(n) & ((c.lock_state[n] == "fencing") | c.owner_off)

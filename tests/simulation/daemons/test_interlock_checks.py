@@ -3,6 +3,7 @@
 from hacore.core.protocol.properties import SERVICES_GUARDED
 from hacore.interlock.lease_table import CLOSE_ASKED, LEASE
 from hacore.interlock.owner_table import MINE, OWNER
+from hacore_lab.sim.interlock_bypass import without_invariants
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster, violates
 from tests.simulation.daemons.weakened_variants import EarlyCloseLrm, change_row, with_table
 
@@ -23,7 +24,14 @@ def test_guarded_record_without_a_watchdog_is_detected() -> None:
         cluster.run(10)
 
 
+RELEASES_ANY = with_table(change_row(OWNER, "owner.guarded.release", guard=~MINE))
+
+
+def test_violated_invariant_is_detected() -> None:
+    with violates("NeverRefused: .* a change of the owner record of ct:"):
+        SimulatedCluster(tables=RELEASES_ANY).run(10)
+
+
 def test_record_that_leaves_a_running_service_is_detected() -> None:
-    owner = change_row(OWNER, "owner.guarded.release", guard=~MINE)
-    with violates("RunsWhereRecorded: .* but its owner record is"):
-        SimulatedCluster(tables=with_table(owner)).run(10)
+    with violates("RunsWhereRecorded: .* but its owner record is"), without_invariants():
+        SimulatedCluster(tables=RELEASES_ANY).run(10)

@@ -6,8 +6,9 @@ from msgspec.structs import replace
 from hacore.core.documents.document_keys import FORMAT_KEY, MEMBERS, OWNERS, RESOURCES
 from hacore.core.documents.migrations import FORMAT
 from hacore.core.documents.resources import Resource
+from hacore.core.protocol.table import ALWAYS
 from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key
-from hacore.interlock.owner_table import OWNER
+from hacore.interlock.owner_table import MINE, MOVING, OWNER, OWNER_FENCED
 from hacore.interlock.owners import ABSENT, OwnerRecord, Owners, read_owners
 from hacore.interlock.records import Knowledge, RecordPlanner, Wishes, has_records, read_homes
 from tests.unit.interlock.interlock_bench import DB, NODES, WEB
@@ -147,3 +148,35 @@ def test_node_is_awaited_until_it_has_written_or_has_left(site):
 def test_plan_leaves_other_records_alone(site):
     site.put_record(FREE, DB)
     assert plan(site, ABSENT).owners.services[DB] == FREE
+
+
+MOVE = Wishes(move={WEB: "b"})
+
+
+@pytest.mark.parametrize(
+    ("row", "guard", "record", "knowledge", "wishes"),
+    [
+        ("guarded.release", ALWAYS, OwnerRecord("guarded", "b", since=1), MASTER, NO_WISHES),
+        ("guarded.release", ALWAYS, OwnerRecord("guarded", "a", since=1), replace(GUARDING, ended={WEB: 2}), NO_WISHES),
+        ("guarded.release", ALWAYS, OwnerRecord("guarded", "a", "b", since=1), replace(GUARDING, ended={WEB: 1}), RUN),
+        ("guarded.withdraw", MOVING, OwnerRecord("guarded", "a", "b", since=1), GUARDING, NO_WISHES),
+        ("guarded.forget", ALWAYS, OwnerRecord("guarded", "b", since=1), MASTER, NO_WISHES),
+        ("guarded.overrule", ~MINE, OwnerRecord("guarded", "b", since=1), GUARDING, RUN),
+        ("guarded.run", ALWAYS, OwnerRecord("guarded", "b", since=1), GUARDING, RUN),
+        ("guarded.run", ALWAYS, OwnerRecord("guarded", "a", since=1), Knowledge("a"), RUN),
+        ("guarded.send", ALWAYS, OwnerRecord("guarded", "c", "b", since=1), GUARDING, MOVE),
+        ("frozen.release", OWNER_FENCED, OwnerRecord("frozen", "c", since=1), MASTER, NO_WISHES),
+        ("frozen.release", ALWAYS, ABSENT, MASTER, NO_WISHES),
+    ],
+)
+def test_violated_invariant_keeps_the_record_and_allows_nothing(site, *, row, guard, record, knowledge, wishes):
+    site.put(agent_lock_key("c"), Lock(FENCING_OWNER).to_document())
+    if record != ABSENT:
+        site.put_record(record)
+    wrong = OWNER.replace_rows(
+        {f"owner.{row}": (OWNER.copy_row(f"owner.{row}", guard=guard),), "owner.guarded.pass_on": ()}
+    )
+    snapshot = site.snapshot
+    change = RecordPlanner(snapshot, read_owners(snapshot), read_homes(snapshot), knowledge, wishes).plan(wrong, [WEB])
+    assert (change.owners, change.refused) == (read_owners(snapshot), {WEB})
+    assert (change.startable, change.movable) == (set(), {})

@@ -22,6 +22,7 @@ from hacore_lab.cli.sim_commands import CampaignReport, ScenarioReport
 from hacore_lab.sim import scenario_runner
 from hacore_lab.sim.faults.campaign import Campaign
 from hacore_lab.sim.faults.fault_injection import FaultInjector
+from hacore_lab.sim.interlock_bypass import without_invariants
 from model_check.background import background_pool
 from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import write_scenario
@@ -63,6 +64,7 @@ def test_seed_determines_the_run(tmp_path: Path) -> None:
     assert first == again != other
 
 
+@without_invariants()
 def test_safety_violation_is_reported_with_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(TABLES, "service", RECOVER_WITHOUT_FENCE)
     # The owner records alone would prevent the second start.
