@@ -455,6 +455,13 @@ _OWNER = (
     ),
 )
 
+_HOLD = (
+    Modelled(
+        "The model of holds has the record, its late writes, the owner records, the permits, and any request.",
+        "OWN OWNED_HERE HOLDER_ENDED USE_WANTED UNUSED_HERE TAKE_HOLD ALLOW_USE",
+    ),
+)
+
 DECLARATIONS: dict[str, tuple[Declaration, ...]] = {
     "crm": _CRM,
     "lrm": _LRM,
@@ -472,6 +479,7 @@ DECLARATIONS: dict[str, tuple[Declaration, ...]] = {
     "lease": _LEASE,
     "lock": _LOCK,
     "owner": _OWNER,
+    "hold": _HOLD,
 }
 """By table."""
 

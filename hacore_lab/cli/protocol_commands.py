@@ -464,9 +464,9 @@ def prove(
     Examples:
       hacore protocol prove              the whole proof: up to a few minutes
       hacore protocol prove lrm.wait crm.master.take_agent_lock
-      hacore protocol prove lease lock owner      the rows of the interlock
+      hacore protocol prove lease lock owner hold      the rows of the interlock
 
-    Two models are generated from the tables: one of the cluster, and one of the interlock alone. Each action must
+    Three models are generated from the tables: of the cluster, of the interlock alone, and of holds. Each action must
     preserve each invariant of its model. Each such pair is an obligation, which a solver (Z3) checks separately,
     assuming all invariants before the step. With ROWs, only actions whose names begin with one of them are checked. A
     refuted obligation is shown with a state and a step that violates it. Proofs are cached, so after a change of a row
@@ -480,14 +480,14 @@ def prove(
         raise click.BadParameter(f"{smtlib} is not empty; name a new directory", param_hint="--smtlib")
 
     from model_check.background import collect_garbage_rarely
-    from model_check.checks.interlock import make_interlock_prover
+    from model_check.checks.interlock import make_hold_prover, make_interlock_prover
     from model_check.checks.safeguards import check_safeguards
     from model_check.proof.summary import ProofSummary, describe_obligation
     from model_check.proof.theorem import make_prover
 
     collect_garbage_rarely()
     started_s = perf_counter()
-    factories = [partial(make, rows, timeout_s) for make in (make_prover, make_interlock_prover)]
+    factories = [partial(make, rows, timeout_s) for make in (make_prover, make_interlock_prover, make_hold_prover)]
     provers = {make: prover for make in factories if (prover := make()).model.actions}
     found = []
     if not provers:

@@ -32,6 +32,7 @@ LIFE_CYCLES = {
     "lease": ["unknown clear guarding clear"],
     "lock": ["free held free"],
     "owner": ["absent frozen guarded free guarded"],
+    "hold": ["free taken free"],
 }
 """By table: sequences of states."""
 

@@ -10,7 +10,17 @@ from model_check.cache import ResultCache
 from model_check.checks.proof import summarise_proof
 from model_check.checks.safety import explore_model
 from model_check.checks.tla_spec import convert_trace
+from model_check.language.expr import Expr
 from model_check.language.ground import GroundModel
+from model_check.language.model import Model
+from model_check.models.hold_use import (
+    EXPLORED_HOLDS,
+    PROVED_HOLDS,
+    HoldConfig,
+    build_hold_model,
+    list_hold_goals,
+    list_hold_invariants,
+)
 from model_check.models.interlock import INTERLOCK_TABLES, build_interlock_model
 from model_check.models.interlock.config import PROOF_CONFIG, InterlockConfig
 from model_check.models.interlock.invariants import list_auxiliary_invariants, list_goals
@@ -21,6 +31,7 @@ from model_check.report.outcome import Check, Verdict
 from model_check.tla.module_writer import module_text
 from model_check.tla.tlc import TlcError, TlcVerdict, run_tlc
 
+HOLDS_TITLE = "interlock holds"
 UNPROVED_ROWS = frozenset({"owner.guarded.overrule", "owner.frozen.overrule"})
 """These fire only until the records count. Until then, safety rests on the proof of the CRM and the LRM alone."""
 
@@ -31,6 +42,14 @@ def explore_interlock(config: InterlockConfig, tables: Mapping[str, Table], resu
     goals = list_goals(model.state())
     check = Check("explore", config.title, config.sentence, figures={"nodes": config.nodes})
     return explore_model(check, model, tables, None, results, reaches={name: goals[name] for name in config.reaches})
+
+
+def explore_holds(tables: Mapping[str, Table], results: ResultCache | None) -> Check:
+    """Do the same for the model of the hold table."""
+    model = build_hold_model(EXPLORED_HOLDS, tables)
+    sentence = "Two services want one hold, while owner records change, processes end, and writes take effect late."
+    check = Check("explore", HOLDS_TITLE, sentence, figures={"nodes": EXPLORED_HOLDS.nodes})
+    return explore_model(check, model, tables, None, results, reaches=list_hold_goals(model.state()))
 
 
 def check_interlock_reachability(explorations: Sequence[Check], tables: Mapping[str, Table]) -> Check:
@@ -59,22 +78,49 @@ def make_interlock_prover(
     """Return a prover for the interlock. ``prefixes`` restricts it to actions whose names begin with one of them."""
     model = build_interlock_model(config, tables)
     view = model.state(view_as_own_states(model, tables).aliases)
-    invariants = model.invariants | list_auxiliary_invariants(view)
+    return _make_prover(model, list_auxiliary_invariants(view), prefixes, timeout_s)
+
+
+def make_hold_prover(
+    prefixes: Sequence[str] = (),
+    timeout_s: float = 60,
+    tables: Mapping[str, Table] = TABLES,
+    config: HoldConfig = PROVED_HOLDS,
+) -> Prover:
+    """Return such a prover for the model of the hold table."""
+    model = build_hold_model(config, tables)
+    return _make_prover(model, list_hold_invariants(model.state()), prefixes, timeout_s)
+
+
+def _make_prover(model: Model, auxiliary: Mapping[str, Expr], prefixes: Sequence[str], timeout_s: float) -> Prover:
+    invariants = {**model.invariants, **auxiliary}
     if prefixes:
         model.actions = [action for action in model.actions if action.name.startswith(tuple(prefixes))]
     # The cluster's model has invariants with the same names.
-    return Prover(model, {f"interlock.{name}": formula for name, formula in invariants.items()}, timeout_s)
+    return Prover(model, {f"{model.name}.{name}": formula for name, formula in invariants.items()}, timeout_s)
 
 
 def prove_interlock(tables: Mapping[str, Table], results: ResultCache) -> Check:
     """Prove the properties by induction, up to the first obligation that is refuted."""
-    prover = make_interlock_prover(tables=tables)
+    sentence = (
+        "The interlock is safe, whatever it is asked: for any number of nodes, peers and late writes, and dense time."
+    )
+    return _prove(make_interlock_prover(tables=tables), results, "interlock", sentence)
+
+
+def prove_holds(tables: Mapping[str, Table], results: ResultCache) -> Check:
+    """Do the same for the model of the hold table."""
+    sentence = "A hold has one user, whatever workers ask: for any number of nodes, services and late writes."
+    return _prove(make_hold_prover(tables=tables), results, HOLDS_TITLE, sentence)
+
+
+def _prove(prover: Prover, results: ResultCache, name: str, sentence: str) -> Check:
     proved = KnownProofs(prover, results)
     properties = len(prover.model.invariants)
     return summarise_proof(
         proved.complete(end_when_refuted(proved.prove_missing())),
-        "interlock",
-        "The interlock is safe, whatever it is asked: for any number of nodes, peers and late writes, and dense time.",
+        name,
+        sentence,
         {"conjuncts": len(prover.invariants) - properties, "properties": properties},
     )
 

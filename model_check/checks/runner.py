@@ -174,6 +174,8 @@ class CheckRun:
             Job("explore", config.title, partial(interlock.explore_interlock, config, self._loaded, self.results))
             for config in interlock_configs.SMALL_CONFIGS
         ]
+        holds = interlock.HOLDS_TITLE
+        explorations.append(Job("explore", holds, partial(interlock.explore_holds, self._loaded, self.results)))
 
         def check_explorations() -> Check:
             return interlock.check_interlock_reachability([*map(self._finish, explorations)], self._loaded)
@@ -181,6 +183,7 @@ class CheckRun:
         yield from explorations
         yield Job("reachability", "interlock", check_explorations)
         yield Job("prove", "interlock", partial(interlock.prove_interlock, self._loaded, self.results))
+        yield Job("prove", holds, partial(interlock.prove_holds, self._loaded, self.results))
 
     def _list_own_jobs(self) -> Iterator[Job]:
         """Yield the slower jobs, most of which apply only to hacore's own tables."""
@@ -223,12 +226,13 @@ class CheckRun:
         yield from self._list_explorations(configs, old())
         for name, tables in (("watchdog old", old()), ("watchdog new", self._loaded)):
             yield Job("explore", name, partial(replace(WATCHDOG_MODEL, name=name).explore, tables, self.results))
-        yield Job("upgrade", "interlock", partial(self._prove_old_interlock, old))
+        yield Job("upgrade", "interlock", partial(self._prove_old, interlock.prove_interlock, old))
+        yield Job("upgrade", interlock.HOLDS_TITLE, partial(self._prove_old, interlock.prove_holds, old))
         yield Job("upgrade", "invariants", partial(check_proof, self.tables, report, old))
 
-    def _prove_old_interlock(self, old: TableSource) -> Check:
+    def _prove_old(self, prove: Callable[[Mapping[str, Table], ResultCache], Check], old: TableSource) -> Check:
         """Prove that the old interlock keeps the invariant of the new one, so that any mixture of them does."""
-        return replace(interlock.prove_interlock(old(), self.results), group="upgrade")
+        return replace(prove(old(), self.results), group="upgrade")
 
     def _explore_separate(self, model: SeparateModel) -> Job:
         return Job("explore", model.name, partial(model.explore, self._loaded, self.results))

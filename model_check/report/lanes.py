@@ -26,9 +26,10 @@ DAEMONS = {
     "lease": "interlock, node {n}",
     "lock": "lock, node {n}",
     "owner": "owner record",
+    "hold": "hold record, node {n}",
 }
 """By table, which is also the name of the model's field with the daemon's state."""
-DOCUMENT_TABLES = {"lock", "owner"}
+DOCUMENT_TABLES = {"lock", "owner", "hold"}
 """Their lanes stand for documents, which any interlock may step, and which no event interrupts."""
 
 RECEIVERS = {Scope.STORE: "store", Scope.DEVICE: "devices", Scope.SERVICE: "services"}

@@ -36,6 +36,7 @@ ACTORS = {
     "lease": "The interlock of node {n}",
     "lock": "For the lock of node {n}, an interlock",
     "owner": "The interlock's draft of the record",
+    "hold": "For service {s}, the interlock of node {n}",
 }
 """By table."""
 
@@ -113,6 +114,7 @@ CONSEQUENCES = {
         "node, so the service can run twice."
     ),
     properties.NO_LATE_WRITE.name: "The pending write can overwrite data that the service has synced on its next node.",
+    properties.ONE_HOLDER.name: "Two services can have one address, or write to one disk, which corrupts its data.",
     properties.TRUE_POWER_OFF.name: "The machine has kept running, so the recovery of its services runs them twice.",
     properties.ONE_JOB_PER_SERVICE.name: "A start can overtake a stop, so a service that counts as stopped can run.",
     properties.NO_EARLY_START.name: "The service starts without what it needs, or fails repeatedly without a pause.",

@@ -52,7 +52,7 @@ from model_check.pve_rows.substitution import (
     without_store_checks,
 )
 from model_check.wrong_protocols import meanings
-from model_check.wrong_protocols.interlock import INTERLOCK
+from model_check.wrong_protocols.interlock import HOLDS, INTERLOCK
 from model_check.wrong_protocols.wrong_protocol import WrongProtocol
 
 # ------------------------------------------------------------------------------------------------------ the cluster
@@ -782,5 +782,15 @@ WITHOUT_TABLES = (
     *map(restarts_with, ProcessWeakness),
 )
 
-WRONG_PROTOCOLS = (*CLUSTER, *LIVENESS, *MULTIPLEXER, *NODE_TABLES, *REPLICAS, *PAIRS, *INTERLOCK, *WITHOUT_TABLES)
+WRONG_PROTOCOLS = (
+    *CLUSTER,
+    *LIVENESS,
+    *MULTIPLEXER,
+    *NODE_TABLES,
+    *REPLICAS,
+    *PAIRS,
+    *INTERLOCK,
+    *HOLDS,
+    *WITHOUT_TABLES,
+)
 WRONG_PROTOCOLS_BY_NAME = {protocol.name: protocol for protocol in WRONG_PROTOCOLS}

@@ -6,10 +6,12 @@ from dataclasses import replace
 from functools import partial
 
 from hacore.core.protocol.table import ALWAYS
+from hacore.interlock import hold_table as hold
 from hacore.interlock import lease_table as lease
 from hacore.interlock import lock_table as lock
 from hacore.interlock import owner_table as owner
 from model_check.checks.table_models import SeparateModel
+from model_check.models.hold_use import EXPLORED_HOLDS, HoldWeakness, build_hold_model
 from model_check.models.interlock import build_interlock_model
 from model_check.models.interlock.config import (
     ADOPTION,
@@ -46,6 +48,12 @@ def early_recovery(name: str, sentence: str, config: InterlockConfig, rows: RowE
 
 def broken_rule(weakness: Weakness, violates: str, config: InterlockConfig) -> WrongProtocol:
     return wrong(weakness.name.lower(), weakness.value, violates, replace(config, weakness=weakness), {})
+
+
+def shared_hold(name: str, sentence: str, rows: RowEdits, weakness: HoldWeakness | None = None) -> WrongProtocol:
+    build = partial(build_hold_model, replace(EXPLORED_HOLDS, weakness=weakness))
+    model = SeparateModel("holds", build, "Two services want one hold.", {})
+    return WrongProtocol(f"hold.{name}", sentence, "OneHolder", model, rows)
 
 
 WRONG_TABLES = (
@@ -150,3 +158,37 @@ BROKEN_RULES = (
     broken_rule(Weakness.EARLY_START_BY_HAND, "SingleOwner", TWO_BY_HAND),
 )
 INTERLOCK = (*WRONG_TABLES, *BROKEN_RULES)
+
+WRONG_HOLD_TABLES = (
+    shared_hold(
+        "early_lapse",
+        "A service takes the record of another one that may still run.",
+        change_row("hold.taken.lapse", guard=~hold.OWN),
+    ),
+    shared_hold(
+        "release_unverified",
+        "A node releases a record without a verification.",
+        change_row("hold.taken.release", guard=hold.OWN & hold.OWNED_HERE),
+    ),
+    shared_hold(
+        "release_elsewhere",
+        "A node releases a record on the evidence of an earlier stay.",
+        change_row("hold.taken.release", guard=hold.OWN & hold.UNUSED_HERE),
+    ),
+    shared_hold(
+        "release_foreign",
+        "A service that does not use a hold releases the record of another one.",
+        change_row("hold.taken.release", guard=hold.OWNED_HERE & hold.UNUSED_HERE),
+    ),
+    shared_hold(
+        "use_foreign",
+        "A service may use a hold whose record names another one.",
+        change_row("hold.taken.use", guard=hold.OWNED_HERE & hold.USE_WANTED),
+    ),
+    shared_hold(
+        "use_elsewhere",
+        "A request of an earlier stay is granted, and so displaces the process's view of the present one.",
+        change_row("hold.taken.use", guard=hold.OWN & hold.USE_WANTED),
+    ),
+)
+HOLDS = (*WRONG_HOLD_TABLES, *(shared_hold(rule.name.lower(), rule.value, {}, rule) for rule in HoldWeakness))

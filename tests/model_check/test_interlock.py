@@ -12,7 +12,9 @@ from model_check.cache import ResultCache
 from model_check.checks.interlock import (
     UNPROVED_ROWS,
     check_interlock_reachability,
+    explore_holds,
     explore_interlock,
+    make_hold_prover,
     make_interlock_prover,
     prove_interlock,
 )
@@ -50,7 +52,8 @@ def test_properties_are_proved() -> None:
 
 def test_only_the_rows_that_overrule_are_outside_the_proof() -> None:
     rows = {row for name in INTERLOCK_TABLES for row in TABLES[name].by_id}
-    assert rows - {action.row for action in make_interlock_prover().model.actions} == UNPROVED_ROWS
+    actions = [*make_interlock_prover().model.actions, *make_hold_prover().model.actions]
+    assert rows - {action.row for action in actions} == UNPROVED_ROWS
 
 
 def test_rows_outside_the_proof_cannot_change_unnoticed() -> None:
@@ -59,7 +62,7 @@ def test_rows_outside_the_proof_cannot_change_unnoticed() -> None:
 
 
 def test_each_row_fires_and_each_goal_is_reached() -> None:
-    assert_passed(check_interlock_reachability(explore_all(), TABLES))
+    assert_passed(check_interlock_reachability([*explore_all(), explore_holds(TABLES, None)], TABLES))
     goals = list_goals(build_interlock_model(PROOF_CONFIG, TABLES).state())
     assert {goal for check in explore_all() for goal in check.reached} == goals.keys()
 
@@ -113,4 +116,5 @@ def test_quick_check_and_upgrade_include_the_interlock() -> None:
         return {(job.group, job.name) for job in CheckRun(Level.QUICK, TableSource(), old, NO_CACHE).list_jobs()}
 
     assert list_jobs(None) >= {("explore", FAILOVER.title), ("reachability", "interlock"), ("prove", "interlock")}
-    assert ("upgrade", "interlock") in list_jobs(TableSource())
+    assert list_jobs(None) >= {("explore", "interlock holds"), ("prove", "interlock holds")}
+    assert list_jobs(TableSource()) >= {("upgrade", "interlock"), ("upgrade", "interlock holds")}

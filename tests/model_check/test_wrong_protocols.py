@@ -10,6 +10,7 @@ from hacore.core.protocol.table import Fact
 from hacore.core.protocol.tables import crm_table, lrm_table
 from model_check.checks.table_models import PMXCFS_MODEL, RESTARTS_MODEL, TABLE_MODELS, SeparateModel
 from model_check.models.configs import QUICK_CONFIGS
+from model_check.models.hold_use import EXPLORED_HOLDS, build_hold_model
 from model_check.models.liveness import DEFAULT_PROPERTIES
 from model_check.models.properties import NO_NEEDLESS_RESET, SAFETY_PROPERTIES
 from model_check.pve_rows.substitution import without_store_checks
@@ -26,6 +27,7 @@ def test_each_property_has_a_wrong_protocol() -> None:
     claimed |= {prop.name for prop in DEFAULT_PROPERTIES}
     for model in (*TABLE_MODELS, PMXCFS_MODEL, RESTARTS_MODEL):
         claimed |= model.build(TABLES).invariants.keys()
+    claimed |= build_hold_model(EXPLORED_HOLDS, TABLES).invariants.keys()
     assert {wrong.violates for wrong in WRONG_PROTOCOLS} == claimed
 
 

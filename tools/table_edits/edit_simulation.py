@@ -22,12 +22,10 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import NEVER_REFUSED
 from hacore.core.protocol.state_machine import Stepper
 from hacore.core.protocol.table import CompiledTable, Fact, Table
-from hacore.interlock.lease_table import LEASE
-from hacore.interlock.lock_table import LOCK
-from hacore.interlock.owner_table import OWNER
 from hacore_lab.sim.faults.campaign import OPERATION_PROPERTIES
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
 from hacore_lab.table_stepper import TableStepper
+from model_check.models.interlock import INTERLOCK_TABLES
 from model_check.mutants.operators import Mutant
 from tools.table_edits.hazards import HazardRun
 
@@ -105,7 +103,7 @@ def record_run(run: HazardRun) -> Recording:
 
 
 def needs_interlock(edit: Mutant) -> bool:
-    return edit.table.name in {LEASE.name, LOCK.name, OWNER.name}
+    return edit.table.name in INTERLOCK_TABLES
 
 
 def choose_runs(edit: Mutant, recordings: Sequence[Recording]) -> list[Recording]:

@@ -26,6 +26,9 @@ NO_LATE_WRITE = PropertyDeclaration(
 FENCE_BEFORE_RECOVER = PropertyDeclaration(
     "FenceBeforeRecover", "A service is recovered only after its node is fenced, when nothing of it runs any more."
 )
+ONE_HOLDER = PropertyDeclaration(
+    "OneHolder", "A hold, such as an address or a disk, is used by at most one service at a time."
+)
 ONE_MASTER = PropertyDeclaration(
     "OneMaster", "Only the owner of the manager lock writes as master, so at most one CRM's writes take effect."
 )

@@ -62,7 +62,8 @@ from model_check.models.interlock.leases import add_leases
 from model_check.models.interlock.records import add_decisions, add_transactions
 from model_check.models.interlock.world import add_world
 
-INTERLOCK_TABLES = ("lease", "lock", "owner")
+INTERLOCK_TABLES = ("lease", "lock", "owner", "hold")
+"""The last one has a model of its own: :mod:`model_check.models.hold_use`."""
 
 
 def build_interlock_model(config: InterlockConfig, tables: Mapping[str, Table]) -> InterlockModel:
