@@ -87,6 +87,8 @@ class HoldPlanner:
 
         ``stay`` is the ``since`` of the owner record for which the service has its permit.
         """
+        if not request.keys and not self._is_owned_here(request.sid, stay):  # no row would refuse that
+            return ""
         own = {key: record.slot for key, record in self.records.items() if record.sid == request.sid}
         unused = request.list_surplus(own) if request.is_replacing else set()
         cases = self._settle(request.keys | unused, request, stay)
@@ -96,9 +98,12 @@ class HoldPlanner:
         self._apply(cases)
         return None
 
+    def _is_owned_here(self, sid: str, stay: int) -> bool:
+        owner = self._owners.get(sid, ABSENT)
+        return (owner.node, owner.since) == (self._node, stay)
+
     def _settle(self, keys: Iterable[str], request: HoldRequest, stay: int) -> list[_Case]:
-        owner = self._owners.get(request.sid, ABSENT)
-        is_owned_here = (owner.node, owner.since) == (self._node, stay)
+        is_owned_here = self._is_owned_here(request.sid, stay)
         cases = [_Case(self, request, is_owned_here, key, self.records.get(key)) for key in sorted(keys)]
         for case in cases:
             case.settle(self._table)

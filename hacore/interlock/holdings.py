@@ -8,7 +8,8 @@ confirmation.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -44,6 +45,17 @@ class Holdings:
         self._written: dict[str, HoldView] = {}
         """By service: its records after the last write of this process for it."""
         self._waiting: deque[Acquisition] = deque()
+        """The requests that have not ended. That of a cancelled start stays until the next write."""
+        self._verifying: list[str] = []
+
+    @contextmanager
+    def verifying(self, sid: str) -> Iterator[None]:
+        """Return the context in which to verify what a request may replace, and to enqueue that request."""
+        self._verifying.append(sid)
+        try:
+            yield
+        finally:
+            self._verifying.remove(sid)
 
     def find_view(self, sid: str, permitted: HoldView) -> HoldView:
         """Return the holds that the service may use under a permit with this view."""
@@ -53,7 +65,14 @@ class Holdings:
         return permitted
 
     def has_all(self, request: HoldRequest, permitted: HoldView) -> bool:
-        return request.keys <= self.find_view(request.sid, permitted).slots.keys()
+        """No hold may be used while a release is under way, because that would outdate its verification."""
+        sid = request.sid
+        # A release passes these three stages in this order, so another thread cannot miss it.
+        if sid in self._verifying:
+            return False
+        if any(waiting.request.is_replacing and waiting.request.sid == sid for waiting in self._waiting.copy()):
+            return False
+        return request.keys <= self.find_view(sid, permitted).slots.keys()
 
     def has_surplus(self, request: HoldRequest, permitted: HoldView) -> bool:
         """Whether the service may have records that the request could replace."""
@@ -68,9 +87,12 @@ class Holdings:
 
     def write_waiting(self, node: str) -> RequestGenerator[None]:
         """Answer all waiting requests with one transaction, so that many first starts do not wait for each other."""
-        batch = [self._waiting.popleft() for _ in range(len(self._waiting))]
-        if not batch:
-            return
+        if batch := list(self._waiting.copy()):
+            yield from self._write(node, batch)
+        for _ in batch:
+            self._waiting.popleft()
+
+    def _write(self, node: str, batch: Sequence[Acquisition]) -> RequestGenerator[None]:
         for _ in range(MAX_ATTEMPTS):
             snapshot = yield from ask(Read(KEYS))
             if not isinstance(snapshot, Snapshot):

@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from hacore.core.protocol.job_requests import HoldView, MoveResult, Permit, Receipt
+from hacore.core.protocol.table import Table
+from hacore.interlock.hold_table import HOLD
 from hacore.interlock.holdings import Holdings
 
 
@@ -20,11 +22,11 @@ class Permits:
     revocation removes the permit before it looks for them. So at least one of the two sees the other.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, table: Table = HOLD) -> None:
         self._valid: dict[str, Permit] = {}
         self._changing: list[str] = []
         """The services of the starts and moves that are in progress."""
-        self.holdings = Holdings()
+        self.holdings = Holdings(table)
 
     def accept(self, permit: Permit) -> PermitUse:
         """Let the permit replace the earlier one of its service, and return its use by one job."""
@@ -42,6 +44,9 @@ class Permits:
             yield self._changing.count(sid) == 1
         finally:
             self._changing.remove(sid)
+
+    def has_parallel_changes(self, sid: str) -> bool:
+        return self._changing.count(sid) > 1
 
     def may_start(self, sid: str) -> bool:
         permit = self._valid.get(sid)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -30,12 +31,9 @@ def request_names(host: ServiceHost, sid: str, config: Config) -> HoldRequest:
 
 def acquire_names(host: ServiceHost, permits: Permits, sid: str, config: Config) -> None:
     """Get the records for a start, and release those of an earlier configuration. Raises :class:`ServiceError`."""
-    if (permitted := permits.find_holds(sid)) is None:
-        return
-    request = request_names(host, sid, config)
-    if permits.holdings.has_surplus(request, permitted) and not host.started.has(sid) and _flush(host, sid):
-        request = replace(request, is_replacing=True)
-    acquire(host, permits, request)
+    if permits.find_holds(sid) is not None:
+        request = request_names(host, sid, config)
+        acquire(host, permits, request, lambda: not host.started.has(sid) and _flush(host, sid))
 
 
 def _flush(host: ServiceHost, sid: str) -> bool:
@@ -47,19 +45,28 @@ def _flush(host: ServiceHost, sid: str) -> bool:
     return False
 
 
-def acquire(host: ServiceHost, permits: Permits, request: HoldRequest) -> None:
+def acquire(
+    host: ServiceHost, permits: Permits, request: HoldRequest, may_replace: Callable[[], bool] | None = None
+) -> None:
     """Raise :class:`ServiceError` unless the service has the records, or the cluster keeps none yet.
 
     That needs the store only if the service lacks one. A release that fails is left to the service's next start.
+    ``may_replace`` verifies that the service uses nothing else of the request's slot.
     """
     sid = request.sid
     holdings = permits.holdings
     if (permitted := permits.find_holds(sid)) is None:
         return
-    is_releasing = request.is_replacing and holdings.has_surplus(request, permitted)
-    if holdings.has_all(request, permitted) and not is_releasing:
-        return
-    acquisition = holdings.enqueue(request, permitted)
+    acquisition = None
+    if may_replace and holdings.has_surplus(request, permitted):
+        with holdings.verifying(sid):
+            # Another start may have got its holds already, and has no start record yet.
+            if not permits.has_parallel_changes(sid) and may_replace():
+                acquisition = holdings.enqueue(replace(request, is_replacing=True), permitted)
+    if acquisition is None:
+        if holdings.has_all(request, permitted):
+            return
+        acquisition = holdings.enqueue(request, permitted)
     host.write_holds(holdings)
     if holdings.has_all(request, permitted):
         return

@@ -13,7 +13,6 @@ from functools import cached_property
 from pathlib import Path
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.disk_names import is_unstable
@@ -134,7 +133,7 @@ class IdentityKeeper(DiskGuard):
         """Get the records of what the name means now. The part has nothing of a disk that it has meant earlier."""
         request = disk.request_records(use.sid, found)
         try:
-            acquire(self._host, self._permits, replace(request, is_replacing=bool(request.keys)))
+            acquire(self._host, self._permits, request, lambda: bool(request.keys) and not disk.is_mounted())
         except HoldTakenError as problem:
             advice = "give each service its own disk, and a copy of a disk its own UUID"
             text = f"{disk.name} is a disk that {problem.rival} holds"
