@@ -43,7 +43,9 @@ from hacore.core.protocol.round_requests import Sleep
 from hacore.core.protocol.service_results import Problem
 from hacore.core.protocol.store_requests import Transact
 from hacore.core.protocol.table import Table
+from hacore.interlock.hold_table import HOLD
 from hacore.interlock.multiplexer import WatchdogMux
+from hacore.interlock.permits import Permits
 from hacore_lab.sim.node_links import Clones
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
 from hacore_lab.sim.request_handlers import RequestHandler
@@ -146,6 +148,7 @@ class Simulator(RequestHandler):
             self.hand_over_clients(process)
         elif kind == "lrm":
             process.supervision = SimulatedSupervision(self, process)
+            process.permits = Permits((self.tables or {}).get(HOLD.name, HOLD))
         self.log_event(process.actor, "daemon_state", {"from": "startup", "to": process.machine.public_state})
         self.schedule(self.rng.uniform(0, 0.2), self._start_round, process)
 
