@@ -24,6 +24,7 @@ The model assumes what the proof of the owner table shows:
 A service *uses* the hold from the moment at which a start finds it allowed. So the model leaves out what runs without
 such a start, as after an adoption or a restore. The use also ends when an unmanaged service loses its owner record:
 what still runs or starts under earlier permits is then left to operators. Invalid documents are left out.
+All nodes are taken to have the same key for one hold.
 
 A late answer only keeps a view smaller for longer, so answers come at once. Each read yields its permits at once, and a
 start may use any earlier permit of its stay and process.
