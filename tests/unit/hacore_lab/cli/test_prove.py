@@ -25,6 +25,7 @@ def use_model(monkeypatch: pytest.MonkeyPatch, model: Model) -> None:
     """Replace the models to be proved."""
     monkeypatch.setattr(theorem, "make_prover", lambda *_: Prover(model, timeout_s=0.1))
     monkeypatch.setattr(interlock, "make_interlock_prover", lambda *_: Prover(Model("idle", [])))
+    monkeypatch.setattr(interlock, "make_hold_prover", lambda *_: Prover(Model("idle", [])))
 
 
 # ------------------------------------------------------------------------------------------------------------- proof
