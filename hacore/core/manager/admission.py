@@ -35,7 +35,7 @@ _STOPPED_ANSWERS = frozenset(
 _REPORT_PROBLEMS = {"running": "already runs on", "unknown": "could not be checked on", "": "is not yet checked on"}
 
 
-class Holdings:
+class UseHolders:
     """Which services hold each exclusive use; at first ``holders``."""
 
     def __init__(self, facts: Mapping[str, ServiceFacts], holders: Iterable[str]) -> None:
@@ -91,10 +91,10 @@ class _Admission:
         }
 
     @cached_property
-    def holdings(self) -> Holdings:
+    def holders(self) -> UseHolders:
         """What the admitted services hold. Built on first use, because most decisions have nothing to admit."""
         identified_by_id = (sid for sid in self.records if not self.facts[sid].is_identified_by_config)
-        return Holdings(self.facts, (*self.admitted, *identified_by_id))
+        return UseHolders(self.facts, (*self.admitted, *identified_by_id))
 
     def run(self, new_sids: Collection[str]) -> list[str]:
         for sid in self.admitted.keys() - self.records.keys():
@@ -122,7 +122,7 @@ class _Admission:
         )
         for is_idle, sid in adopted:
             if not is_idle:
-                self.holdings.add(sid, self.facts[sid].wanted_uses)
+                self.holders.add(sid, self.facts[sid].wanted_uses)
                 self._copy(sid)
             elif not self._admit_service(sid):
                 del self.records[sid]
@@ -157,15 +157,15 @@ class _Admission:
 
     def _reserve(self, sid: str) -> bool:
         """Let the service hold what it is configured to use; return False if another service holds any of that."""
-        if conflict := self.holdings.find_conflict(sid):
+        if conflict := self.holders.find_conflict(sid):
             self._hold_back(sid, f"its configuration conflicts with {conflict[0]}")
             return False
-        if undescribed := self.holdings.find_undescribed(sid):
+        if undescribed := self.holders.find_undescribed(sid):
             node = self.round_state.status.master
             self._hold_back(sid, f"{node} lacks a working driver for {undescribed}; run `hacore doctor` on {node}")
             return False
         self.held_back.pop(sid, None)
-        self.holdings.add(sid, self.facts[sid].wanted_uses)
+        self.holders.add(sid, self.facts[sid].wanted_uses)
         return True
 
     def _search(self, sid: str) -> bool:

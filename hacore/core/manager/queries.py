@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from hacore.core.documents.manager_status import UNREADABLE, ServiceRecord
 from hacore.core.documents.resources import Resource
 from hacore.core.documents.service_facts import Describer, collect_named_facts
-from hacore.core.manager.admission import Holdings
+from hacore.core.manager.admission import UseHolders
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.placement.capacity import find_occupied
@@ -242,9 +242,9 @@ def find_conflicts(view: RoundState, describe: Describer) -> dict[str, str]:
     managed = list_managed(view.resources)
     status = view.status
     holders = (sid for sid, record in status.services.items() if sid in managed or record.state == UNREADABLE)
-    holdings = Holdings(facts, holders)
+    use_holders = UseHolders(facts, holders)
     for sid in managed.keys() - status.held_back.keys():
-        holdings.add(sid, facts[sid].wanted_uses)
+        use_holders.add(sid, facts[sid].wanted_uses)
 
     def explain(holder: str, use: int) -> str:
         if holder in managed and names[use] in managed[holder].holds:
@@ -254,7 +254,7 @@ def find_conflicts(view: RoundState, describe: Describer) -> dict[str, str]:
             return f"{holder} manages {names[use]} already; change or remove one of the two; {advice}"
         return f"{holder} manages {names[use]} until its next stop; run `hacore restart {holder}` first"
 
-    return {sid: explain(*conflict) for sid in managed if (conflict := holdings.find_conflict(sid))}
+    return {sid: explain(*conflict) for sid in managed if (conflict := use_holders.find_conflict(sid))}
 
 
 def list_managed(resources: Mapping[str, Resource]) -> dict[str, Resource]:
