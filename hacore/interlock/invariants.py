@@ -10,7 +10,7 @@ from hacore.core.protocol.immutable import Immutable
 from hacore.interlock.owners import OwnerRecord
 
 
-class Evidence(Immutable):
+class StayEvidence(Immutable):
     """What is known about the stay of a record before its change."""
 
     has_ended: bool
@@ -20,7 +20,7 @@ class Evidence(Immutable):
     """Whether no move can have brought the service to its target."""
 
 
-def keeps_nodes(before: OwnerRecord, after: OwnerRecord, evidence: Evidence) -> bool:
+def keeps_nodes(before: OwnerRecord, after: OwnerRecord, evidence: StayEvidence) -> bool:
     """Whether the record still names each node on which the service may run."""
     kept = {"", after.node, after.target}
     has_left_node = evidence.has_ended or (evidence.is_fenced and before.state == "guarded")

@@ -21,7 +21,7 @@ from hacore.core.protocol.round_requests import EmitEvent
 from hacore.core.protocol.store_requests import Snapshot
 from hacore.core.protocol.table import Action, CompiledTable, Fact, Table
 from hacore.interlock import owner_table as protocol
-from hacore.interlock.invariants import Evidence, backs_permit, keeps_nodes
+from hacore.interlock.invariants import StayEvidence, backs_permit, keeps_nodes
 from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.interlock.owners import ABSENT, OwnerRecord, Owners, RecordState, read_members
 
@@ -150,7 +150,7 @@ class RecordPlanner(Struct):
             return True
         if before == ABSENT:
             before = OwnerRecord("frozen", (self.homes or {}).get(sid, ""), since=-1)
-        evidence = Evidence(
+        evidence = StayEvidence(
             has_ended=before.since in {known.ended.get(sid), known.off.get(sid)},
             is_fenced=self.has_lock_owner(before.node, FENCING_OWNER),
             has_stayed=before.since == known.stayed.get(sid),

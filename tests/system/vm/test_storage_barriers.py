@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -178,8 +177,6 @@ def test_connection_that_a_driver_has_closed_is_aborted(lab: Lab) -> None:
         lab.network.drop_data(SERVER)
         # An attempt may time out before the driver has sent anything.
         lab.run(f"while [ $({count_closing}) = 0 ]; do ! echo {image} >/sys/bus/rbd/add_single_major; sleep 2; done")
-        # The server's answer to the FIN causes one more attempt, and the machine's own sleep takes no real time.
-        time.sleep(3)
         lab.network.heal()
         assert lab.run(f"sleep 20; {count_closing}") != "0"
         assert lab.observe(SHORT_WAIT_S) == ""
