@@ -18,18 +18,19 @@ from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
 from statistics import median
-from typing import TypeAlias, TypeVar
+from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from msgspec.structs import replace
 
 from benchmarks.availability import TIMINGS
 from benchmarks.pacemaker.clusters import Cluster, PacemakerCluster, SecureCluster
 from benchmarks.pacemaker.usage import count_memory, count_work
-from hacore.core.documents.resources import Resource
-from hacore.interlock.locks import agent_lock_key
 from hacore_lab.sim.faults.fault_injection import assign_round_robin
 from hacore_lab.sim.simulator import Simulator
 from tests.support.bmc import attach_bmcs
+
+if TYPE_CHECKING:
+    from hacore.core.documents.resources import Resource
 
 Figures: TypeAlias = dict[str, float]
 AnyCluster = TypeVar("AnyCluster", bound=Cluster)
@@ -130,7 +131,7 @@ class _DefaultCluster(SecureCluster):
         self._call_member(urls[self.find_leader()], "maintenance/transfer-leadership", {"targetID": target})
 
     def _wait_for_renewal(self, node: str) -> None:
-        key = agent_lock_key(node)
+        key = f"lock/agent/{node}"
         revision = self.read()[key].revision
         until_s = time.monotonic() + MAX_WAIT_S
         while self.read()[key].revision == revision:
@@ -210,16 +211,16 @@ def time_move(system: str) -> Figures:
         return {"move_s": sleepers.time_moves_s()}
 
 
-def time_status(system: str) -> Figures:
+def time_many_services(system: str) -> Figures:
     times_s = []
     with _start_without_faults(system) as (cluster, sleepers):
-        sleepers.time_growth_s(SERVICE_COUNT)
+        start_s = sleepers.time_growth_s(SERVICE_COUNT)
         time.sleep(SETTLE_S)
         for _ in range(REPEATS):
             began_s = time.monotonic()
             cluster.show_status()
             times_s.append(time.monotonic() - began_s)
-    return {"status_s": median(times_s)}
+    return {"start_s": start_s, "status_s": median(times_s)}
 
 
 def _count_written_kb(cluster: Cluster) -> float:
@@ -243,7 +244,7 @@ OPERATIONS: dict[str, Callable[[str], Figures]] = {
     "failover": time_failover_without_device,
     "slow": simulate_failover_on_slow_store,
     "move": time_move,
-    "status": time_status,
+    "status": time_many_services,
     "memory": measure_idle_node,
 }
 """By the name of the trial. Each gets the name of the system."""

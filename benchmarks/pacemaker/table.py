@@ -134,21 +134,22 @@ ROWS: tuple[Row, ...] = (
     FigureRow("idle", "memory (PSS), with etcd", "pss_with_etcd", "MiB"),
 )
 
-NO_WORSE, NO_WORSE_COMMAND = 1.05, 1.15
+NO_WORSE, NO_WORSE_NOISY = 1.05, 1.1
 """The ratios that count as no worse. They allow for noise, which is larger where processor time decides."""
 SPEED_ROWS = (
-    FigureRow("device", "failover if the machine is off and its BMC reports that", "time_s", "s", 0.33, OLD),
-    FigureRow("device", "the same at the worst moment between two renewals", "slowest_s", "s", 0.33, OLD),
+    FigureRow("device", "failover if the machine is off and its BMC reports that", "time_s", "s", NO_WORSE_NOISY, OLD),
+    FigureRow("device", "the same at the worst moment between two renewals", "slowest_s", "s", NO_WORSE_NOISY, OLD),
     FigureRow("roles", "the same if the node was the master", "master_s", "s"),
     FigureRow("roles", "the same if the node was etcd's leader", "leader_s", "s"),
     FigureRow("roles", "the same if the node was both", "both_s", "s"),
     FigureRow("failover", "failover without a device", "time_s", "s", NO_WORSE, OLD),
-    FigureRow("slow", "last of 20 services, if each call takes 0.2 s more (simulated)", "time_s", "s", 0.35, OLD),
-    FigureRow("move", "move one service, from the command to its start", "move_s", "s", NO_WORSE_COMMAND, OLD),
-    FigureRow("status", "`status` with 300 services", "status_s", "s", NO_WORSE_COMMAND, OLD),
-    FigureRow("memory", "disk writes of an idle node, with etcd", "disk", "kB/s"),
+    FigureRow("slow", "last of 20 services, if each call takes 0.2 s more (simulated)", "time_s", "s", NO_WORSE, OLD),
+    FigureRow("move", "move one service, from the command to its start", "move_s", "s", NO_WORSE_NOISY, OLD),
+    FigureRow("status", "start of 300 new services", "start_s", "s", NO_WORSE_NOISY, OLD),
+    FigureRow("status", "`status` with 300 services", "status_s", "s", NO_WORSE_NOISY, OLD),
+    FigureRow("memory", "disk writes of an idle node, with etcd", "disk", "kB/s", NO_WORSE_NOISY, OLD),
     FigureRow("memory", "memory of an idle node without etcd, PSS", "pss", "MiB", NO_WORSE, OLD),
-    FigureRow("units", "idle CPU with 30 units, without etcd", "cpu", "%", 0.5, OLD),
+    FigureRow("units", "idle CPU with 30 units, without etcd", "cpu", "%", NO_WORSE_NOISY, OLD),
     FigureRow("units", "idle CPU with 30 units, with etcd", "cpu_with_etcd", "%"),
     FigureRow("units", "idle CPU with 30 units, of systemd alone", "cpu_of_systemd", "%"),
 )

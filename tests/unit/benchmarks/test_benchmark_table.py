@@ -24,7 +24,7 @@ OLD_MOVE = {OLD: measure("move_s", 1)}
         ("failover", measure("time_s", 1, 99, 17), RIVAL, 0.85, True, False),
         ("failover", measure("time_s", 1, 99, 17.1), RIVAL, 0.855, False, False),
         ("failover", measure("time_s", 1), {}, None, None, None),
-        ("move", measure("move_s", 1.15), OLD_MOVE, 1.15, True, None),
+        ("move", measure("move_s", 1.1), OLD_MOVE, 1.1, True, None),
         ("move", measure("move_s", 1.16), OLD_MOVE, 1.16, False, None),
         ("memory", measure("pss", 123.4), {OLD: measure("pss", 1234)}, 0.1, True, None),
         ("loss", Result([GOOD, GOOD]), {}, None, True, None),
