@@ -1,7 +1,8 @@
 """Which parts of the resources document take effect: the master admits each new service, and each change.
 
-If two services managed the same unit, address or disk, each could run it on another node. Any client of the store can
-write such a document, so the LRMs act only on what the master has admitted:
+Any client of the store can give two services the same unit, address or disk. The interlock would refuse the start of
+the second one. But its probes would take the first for itself, and its stop would end the first. So the LRMs act only
+on what the master has admitted:
 
 1. A new service gets its record only if no other service holds anything that it uses. Without a record, no LRM probes,
    starts or stops it.

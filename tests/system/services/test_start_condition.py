@@ -351,18 +351,19 @@ from hacore.core.documents.settings_document import Settings
 from hacore.linux.clock import now_s
 from hacore.node.runtime.condition_keeper import ConditionKeeper
 from hacore.node.runtime.workers import Workers
-resources = {"unit:it": Resource(node) for node in sys.argv[1:]}
-status = Status(services={"unit:it": ServiceRecord("started", node, "1") for node in sys.argv[1:]})
+is_forbidden = sys.argv[1] == "True"
+resources = {"unit:it": Resource(node) for node in sys.argv[2:]}
+status = Status(services={"unit:it": ServiceRecord("started", node, "1") for node in sys.argv[2:]})
 duties = NodeDuties("node1", status, resources, LrmStatus("active", 0), Settings())
-keeper = ConditionKeeper(Workers("node1", Path("/run/hacore"), None), lambda: duties, lambda sid: False)
+keeper = ConditionKeeper(Workers("node1", Path("/run/hacore"), None), lambda: duties, lambda sid: is_forbidden)
 for task in keeper.safety_tasks.values():
     assert task.finish(now_s() + 600)
 """
 
 
-def run_keeper(machine: ConditionMachine, *node: str) -> None:
+def run_keeper(machine: ConditionMachine, *node: str, is_forbidden: bool = False) -> None:
     """Let the keeper of node1 follow a service that is on this node, or without one, has been removed."""
-    machine.run(*PYTHON, "-c", RUN_KEEPER, *node)
+    machine.run(*PYTHON, "-c", RUN_KEEPER, str(is_forbidden), *node)
 
 
 def test_keeper_lets_a_unit_start_only_on_its_node(machine: ConditionMachine) -> None:
@@ -373,6 +374,15 @@ def test_keeper_lets_a_unit_start_only_on_its_node(machine: ConditionMachine) ->
     run_keeper(machine, "node1")
     assert machine.can_start()
     run_keeper(machine, "node2")
+    assert not machine.can_start()
+
+
+def test_interlock_overrules_duties_that_would_let_a_unit_start(machine: ConditionMachine) -> None:
+    machine.write_unit("it.service", SLEEP)
+    machine.start_service()
+    run_keeper(machine, "node1")
+    assert machine.can_start()
+    run_keeper(machine, "node1", is_forbidden=True)
     assert not machine.can_start()
 
 

@@ -163,6 +163,12 @@ def test_outcome_without_a_request_is_no_evidence(site, frozen, master):
     assert not counts_as_off(site, master)
 
 
+@pytest.mark.parametrize("change", [{"target": "b"}, {"revision": 0}])
+def test_outcome_for_another_node_or_revision_is_no_evidence(site, frozen, master, change):
+    master.collect(replace(master.request_power_off(frozen.name), **change))
+    assert not counts_as_off(site, master)
+
+
 def test_each_request_has_only_one_outcome(site, frozen, master):
     outcome = master.request_power_off(frozen.name)
     master.collect(replace(outcome, off=False), outcome)

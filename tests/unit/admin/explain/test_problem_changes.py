@@ -90,6 +90,11 @@ def test_lasting_problem_is_reported_once_and_a_brief_one_never(example: Example
     assert list_titles((example, 5), (HEALTHY, 60)) == []
 
 
+def test_start_that_waits_for_its_owner_record_is_reported() -> None:
+    (message,) = list_messages([(EXAMPLES[WarningCode.WAITS_FOR_OWNER], 300)])
+    assert "node2 has not verified that it has ended there" in message.body
+
+
 def test_failed_job_is_a_warning_with_its_name() -> None:
     (title,) = list_titles((Example(FAILED_JOB), 60))
     assert title.startswith("WARNING: ")
