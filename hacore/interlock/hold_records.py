@@ -9,6 +9,7 @@ from hashlib import sha256
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.documents.document_keys import HOLDS, OWNERS, RESOURCES
 from hacore.core.protocol.immutable import Immutable
@@ -97,6 +98,16 @@ class HoldPlanner:
                 return case.record.sid if case.record and case.record.sid != request.sid else ""
         self._apply(cases)
         return None
+
+    def release_surplus(self, request: HoldRequest, stay: int) -> bool:
+        """Release what a refused request would have replaced, and return whether that is granted.
+
+        Otherwise two services that have swapped their holds would wait for each other.
+        """
+        if not request.is_replacing:
+            return False
+        own = {key for key, record in self.records.items() if record.sid == request.sid}
+        return self.grant(replace(request, keys=request.keys & own), stay) is None
 
     def _is_owned_here(self, sid: str, stay: int) -> bool:
         owner = self._owners.get(sid, ABSENT)

@@ -105,7 +105,7 @@ class Holdings:
         for acquisition in batch:
             rival = planner.grant(acquisition.request, acquisition.permitted.stay)
             acquisition.rival = rival or ""
-            if rival is None:
+            if rival is None or planner.release_surplus(acquisition.request, acquisition.permitted.stay):
                 granted[acquisition.request.sid] = acquisition.permitted
         if not granted:
             return None

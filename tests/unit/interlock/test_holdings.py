@@ -146,6 +146,15 @@ def test_only_a_replacement_releases_a_record(web, db):
     assert db.write(request(DB, "x")) == [True]
 
 
+def test_refused_replacement_still_releases_so_that_two_services_can_swap(site, web, db):
+    assert web.write(request(WEB, "w", "x")) == db.write(request(DB, "y")) == [True]
+    assert web.write(request(WEB, "w", "y", "z", is_replacing=True)) == [DB]
+    assert list_holders(site) == {"w": WEB, "y": DB}
+    assert not web.has(request(WEB, "x"))
+    assert db.write(request(DB, "x", is_replacing=True)) == [True]
+    assert web.write(request(WEB, "w", "y", "z")) == [True]
+
+
 def test_disk_is_replaced_by_another_in_its_slot_or_by_a_change_of_the_names(site, web):
     assert web.write(request(WEB, "old", slot=DISK)) == [True]
     assert web.write(request(WEB, "new", slot=DISK, is_replacing=True)) == [True]
