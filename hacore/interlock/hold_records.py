@@ -80,8 +80,7 @@ class HoldPlanner:
         self._homes = read_homes(snapshot)
         self._read = read_holds(snapshot)
         self.records = dict(self._read)
-        ownerless = [key for key, record in self._read.items() if record.sid not in self._owners]
-        self._apply(self._settle(ownerless, HoldRequest("", NAMES, frozenset()), 0))
+        self._lapse(key for key, record in self._read.items() if record.sid not in self._owners)
 
     def grant(self, request: HoldRequest, stay: int) -> str | None:
         """Change the records for all of a request, and return None. Otherwise return the service in its way, or "".
@@ -96,8 +95,15 @@ class HoldPlanner:
         for case in cases:
             if case.key in request.keys and not case.is_allowed:
                 return case.record.sid if case.record and case.record.sid != request.sid else ""
+        losers = {self.records[key].sid for key in request.keys & self.records.keys()} - {request.sid}
         self._apply(cases)
+        # A service releases its disks only together with a name, so it must not lose the name and keep the disk.
+        self._lapse(key for key, record in self.records.items() if record.sid in losers)
         return None
+
+    def _lapse(self, keys: Iterable[str]) -> None:
+        """Remove those of the records whose services have ended."""
+        self._apply(self._settle(keys, HoldRequest("", NAMES, frozenset()), 0))
 
     def release_surplus(self, request: HoldRequest, stay: int) -> bool:
         """Release what a refused request would have replaced, and return whether that is granted.

@@ -125,6 +125,15 @@ def test_holder_that_has_ended_loses_the_record_even_if_its_node_has_read_it_ear
     assert web.write(request(WEB, "x")) == [DB]
 
 
+def test_holder_that_loses_the_name_of_a_disk_does_not_keep_the_disk(web, db):
+    assert web.write(request(WEB, "disk", slot=DISK)) == [True]
+    web.stop(WEB)
+    assert db.write(request(DB, "x")) == [True]
+    # WEB starts with another name, before the start of DB has reached the disk.
+    assert web.permit(WEB).write(request(WEB, "y", is_replacing=True)) == [True]
+    assert db.write(request(DB, "disk", slot=DISK)) == [True]
+
+
 def test_record_is_not_taken_from_a_holder_that_starts_meanwhile(web, db):
     web.stop(WEB)
     db.precede_writes(lambda: web.permit(WEB))
