@@ -26,8 +26,10 @@ def identify_raw_device(sid: str, home: Path, path: str) -> set[Identity]:
 
 def identify_file_system(sid: str, home: Path, path: str) -> Identity:
     """Return the identity of a device with a file system. A copy has the same UUID, so that is only the last resort."""
-    uuid = _read_tag(sid, home, path, "UUID")
-    key = _find_key(sid, home, locate_in_sysfs(path))
+    tags = _read_tags(sid, home, path)
+    uuid = tags.get("UUID", "")
+    # A btrfs may span several devices, and each of them leads to all of it.
+    key = "" if tags.get("TYPE") == "btrfs" else _find_key(sid, home, locate_in_sysfs(path))
     if uuid and not key:
         key = f"UUID={uuid}"
     return Identity(key, uuid)
@@ -44,7 +46,7 @@ def _find_key(sid: str, home: Path, device: Path) -> str:
     """Return :attr:`Identity.key` of a device in sysfs, without regard to its content; "" if it has none."""
     map_uuid = read_attribute(device / "dm/uuid")
     if (device / "partition").exists() or map_uuid.startswith("part"):  # the partitions of a map are maps, too
-        uuid = _read_tag(sid, home, f"/dev/{device.name}", "PART_ENTRY_UUID", *_WITHOUT_CONTENT)
+        uuid = _read_tags(sid, home, f"/dev/{device.name}", *_WITHOUT_CONTENT).get("PART_ENTRY_UUID")
         # The partition of a copy has the same UUID.
         return " ".join([f"PARTUUID={uuid}", *_list_keys_below(sid, home, device)]) if uuid else ""
     if map_uuid.startswith("LVM-"):
@@ -70,10 +72,14 @@ def _list_keys_below(sid: str, home: Path, device: Path) -> Iterator[str]:
     return filter(None, (_find_key(sid, home, lower) for lower in list_lower_devices(device)))
 
 
-def _read_tag(sid: str, home: Path, path: str, tag: str, *options: str) -> str:
-    command = ("/sbin/blkid", "--probe", *options, "--output", "value", "--match-tag", tag, "--", path)
+def _read_tags(sid: str, home: Path, path: str, *options: str) -> dict[str, str]:
+    matches = [f"--match-tag={tag}" for tag in ("UUID", "TYPE", "PART_ENTRY_UUID")]
+    command = ("/sbin/blkid", "--probe", *options, "--output", "export", *matches, "--", path)
     result = run(sid, (*_lock(home, path), *command), ANSWER_TIMEOUT_S)
-    return "" if result.code == BLKID_FOUND_NOTHING else result.require_success("blkid", sid).strip()
+    if result.code == BLKID_FOUND_NOTHING:
+        return {}
+    lines = result.require_success("blkid", sid).splitlines()
+    return {tag: value for tag, _, value in (line.partition("=") for line in lines)}
 
 
 def _lock(home: Path, path: str) -> tuple[str, ...]:

@@ -34,6 +34,7 @@ from hacore.node.runtime.hold_keeper import HoldKeeper, HoldWriter
 from hacore.node.runtime.identity_keeper import IdentityKeeper
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
+from hacore.services.disk_identity import list_part_disks
 from hacore.services.holds import device_identity, zfs_pool
 from hacore.services.ocf import OcfDriver
 from hacore.services.stable_names import read_number
@@ -341,6 +342,20 @@ def test_copy_of_a_disk_may_belong_to_another_service(tmp_path: Path) -> None:
         site.turn_to("disk:shop", STABLE, "node2")
         site.start_and_stop()
         assert site.list_identities() == [OWN_UUID]
+
+
+@needs("mkfs.btrfs")
+@in_own_namespaces
+def test_devices_of_one_btrfs_are_one_disk(tmp_path: Path) -> None:
+    with make_site(tmp_path, "disk:first", STABLE) as site:
+        run_shell(f"cd {tmp_path}; truncate --size 128M own other; losetup -c {site.own}; losetup -c {site.other}")
+        run_shell(f"mkfs.btrfs -qf {site.own} {site.other}; ln -s {site.other} /dev/disk/by-id/second")
+        service = site.assign()
+        site.permit()
+        for part, disk in list_part_disks(site.sid, service.config):  # a mount would need udev's scan of the devices
+            site.keeper.check_start(part.sid, disk)
+        site.turn_to("disk:shop", "/dev/disk/by-id/second", "node2")
+        site.expect_refusal("that disk:first holds")
 
 
 @pytest.mark.thorough
