@@ -9,6 +9,7 @@ from hashlib import sha256
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.documents.document_keys import HOLDS, OWNERS, RESOURCES
 from hacore.core.protocol.immutable import Immutable
@@ -79,8 +80,7 @@ class HoldPlanner:
         self._homes = read_homes(snapshot)
         self._read = read_holds(snapshot)
         self.records = dict(self._read)
-        ownerless = [key for key, record in self._read.items() if record.sid not in self._owners]
-        self._apply(self._settle(ownerless, HoldRequest("", NAMES, frozenset()), 0))
+        self._lapse(key for key, record in self._read.items() if record.sid not in self._owners)
 
     def grant(self, request: HoldRequest, stay: int) -> str | None:
         """Change the records for all of a request, and return None. Otherwise return the service in its way, or "".
@@ -95,8 +95,25 @@ class HoldPlanner:
         for case in cases:
             if case.key in request.keys and not case.is_allowed:
                 return case.record.sid if case.record and case.record.sid != request.sid else ""
+        losers = {self.records[key].sid for key in request.keys & self.records.keys()} - {request.sid}
         self._apply(cases)
+        # A service releases its disks only together with a name, so it must not lose the name and keep the disk.
+        self._lapse(key for key, record in self.records.items() if record.sid in losers)
         return None
+
+    def _lapse(self, keys: Iterable[str]) -> None:
+        """Remove those of the records whose services have ended."""
+        self._apply(self._settle(keys, HoldRequest("", NAMES, frozenset()), 0))
+
+    def release_surplus(self, request: HoldRequest, stay: int) -> bool:
+        """Release what a refused request would have replaced, and return whether that is granted.
+
+        Otherwise two services that have swapped their holds would wait for each other.
+        """
+        if not request.is_replacing:
+            return False
+        own = {key for key, record in self.records.items() if record.sid == request.sid}
+        return self.grant(replace(request, keys=request.keys & own), stay) is None
 
     def _is_owned_here(self, sid: str, stay: int) -> bool:
         owner = self._owners.get(sid, ABSENT)

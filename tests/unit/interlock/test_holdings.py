@@ -125,6 +125,15 @@ def test_holder_that_has_ended_loses_the_record_even_if_its_node_has_read_it_ear
     assert web.write(request(WEB, "x")) == [DB]
 
 
+def test_holder_that_loses_the_name_of_a_disk_does_not_keep_the_disk(web, db):
+    assert web.write(request(WEB, "disk", slot=DISK)) == [True]
+    web.stop(WEB)
+    assert db.write(request(DB, "x")) == [True]
+    # WEB starts with another name, before the start of DB has reached the disk.
+    assert web.permit(WEB).write(request(WEB, "y", is_replacing=True)) == [True]
+    assert db.write(request(DB, "disk", slot=DISK)) == [True]
+
+
 def test_record_is_not_taken_from_a_holder_that_starts_meanwhile(web, db):
     web.stop(WEB)
     db.precede_writes(lambda: web.permit(WEB))
@@ -144,6 +153,15 @@ def test_only_a_replacement_releases_a_record(web, db):
     assert db.write(request(DB, "x")) == [WEB]
     assert web.write(request(WEB, "y", is_replacing=True)) == [True]
     assert db.write(request(DB, "x")) == [True]
+
+
+def test_refused_replacement_still_releases_so_that_two_services_can_swap(site, web, db):
+    assert web.write(request(WEB, "w", "x")) == db.write(request(DB, "y")) == [True]
+    assert web.write(request(WEB, "w", "y", "z", is_replacing=True)) == [DB]
+    assert list_holders(site) == {"w": WEB, "y": DB}
+    assert not web.has(request(WEB, "x"))
+    assert db.write(request(DB, "x", is_replacing=True)) == [True]
+    assert web.write(request(WEB, "w", "y", "z")) == [True]
 
 
 def test_disk_is_replaced_by_another_in_its_slot_or_by_a_change_of_the_names(site, web):
