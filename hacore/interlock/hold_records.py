@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from hacore.core.documents.document_keys import HOLDS, OWNERS, RESOURCES
 from hacore.core.protocol.immutable import Immutable
-from hacore.core.protocol.store_requests import Snapshot, Transact
+from hacore.core.protocol.store_requests import Document, Snapshot, Transact
 from hacore.core.protocol.table import Action, CompiledTable, Fact, Table
 from hacore.interlock import hold_table as protocol
 from hacore.interlock.owners import ABSENT, read_owners
-from hacore.interlock.records import MAX_STEPS, read_homes
+from hacore.interlock.records import MAX_STEPS, RecordChange, read_homes
 
 KEYS = (HOLDS, OWNERS, RESOURCES)
 """The documents that the table depends on."""
@@ -145,6 +145,21 @@ class HoldPlanner:
             return Transact({HOLDS: self._snapshot[HOLDS].revision}, writes)
         checks = {key: self._snapshot[key].revision for key in KEYS}
         return Transact(checks, {**writes, OWNERS: self._snapshot[OWNERS].value})
+
+
+def make_owners_transaction(change: RecordChange, snapshot: Snapshot, table: Table) -> Transact:
+    """Return the write of the owner records, with the end of the hold records of each service that it forgets.
+
+    Operators may change a service that is not managed. Its old records must not return with it.
+    """
+    writes = change.to_writes()
+    if change.has_forgotten:
+        changed = Snapshot({**snapshot.documents, OWNERS: Document(writes[OWNERS], 0)}, snapshot.revision)
+        kept = HoldPlanner(changed, "", table).records
+        if kept != read_holds(snapshot):
+            checks = {**change.checks, HOLDS: snapshot[HOLDS].revision}
+            return Transact(checks, {**writes, HOLDS: msgspec.to_builtins(kept)})
+    return Transact(change.checks, writes)
 
 
 class _Case(Struct):

@@ -14,7 +14,8 @@ to the same record.
 1. A start needs the records of all its holds. It takes them in one transaction, or takes none.
 2. A record names a service, and no node. It follows the service's owner record, so a failover, a move and a restart
    write nothing: their permit lists the service's records.
-3. Another service can take a record only while the owner record shows that the holder runs nowhere.
+3. Another service can take a record only while the owner record shows that the holder runs nowhere. The records of a
+   service that is no longer managed end with its owner record.
 4. The holder's node releases a record that the service no longer uses, as after a change of its address.
 5. A transaction that removes a record also writes the owner records, unchanged, and is conditional on them and on the
    configuration. So no node can take an owner record with an earlier list of holds, and the first write of a new LRM

@@ -11,7 +11,7 @@ from itertools import count
 
 from msgspec import Struct
 
-from hacore.core.documents.document_keys import COMMANDS, MEMBERS, OWNERS, RESOURCES
+from hacore.core.documents.document_keys import COMMANDS, HOLDS, MEMBERS, OWNERS, RESOURCES
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.lease_requests import CollectLeaseRequests, LeaseMessage, SendAgreement
 from hacore.core.protocol.power_requests import CollectPowerOutcomes, PowerOff, PowerOutcome
@@ -21,6 +21,8 @@ from hacore.core.protocol.store_requests import Committed, Read, Snapshot, Trans
 from hacore.core.protocol.table import Fact, Table
 from hacore.interlock import lock_table, records
 from hacore.interlock.expiry import ChangeTracker
+from hacore.interlock.hold_records import make_owners_transaction
+from hacore.interlock.hold_table import HOLD
 from hacore.interlock.lock_writes import LockRequest
 from hacore.interlock.locks import FENCING_OWNER, Lock, agent_lock_key, expiry_key
 from hacore.interlock.owner_table import OWNER
@@ -48,6 +50,7 @@ class MasterInterlock:
         self._lifetime_s = timing.lock_ttl_s
         self._lock_table = (tables or {}).get(lock_table.LOCK.name, lock_table.LOCK)
         self._owner_table = (tables or {}).get(OWNER.name, OWNER)
+        self._hold_table = (tables or {}).get(HOLD.name, HOLD)
         self._snapshot = Snapshot({}, 0)
         self._tracker = ChangeTracker()
         self.read_s = 0.0
@@ -173,7 +176,7 @@ class MasterInterlock:
         free before the master can free its lock. ``starts`` has the node of each service whose start it requests.
         """
         checks = dict(checks)
-        writes = {key: value for key, value in writes.items() if key != OWNERS}
+        writes = {key: value for key, value in writes.items() if key not in {OWNERS, HOLDS}}
         for key in [key for key in writes if key.startswith(_LOCKS)]:
             lock = yield from self._decide_lock(lock_table.UNFENCING_ASKED, key.removeprefix(_LOCKS))
             if lock is None:
@@ -185,8 +188,9 @@ class MasterInterlock:
         is_placing = starts and records.has_records(self._snapshot)
         change = self._plan_records(Wishes(place=starts)) if is_placing else self.find_record_change()
         if change:
-            checks |= change.checks
-            writes |= change.to_writes()
+            of_records = make_owners_transaction(change, self._snapshot, self._hold_table)
+            checks |= of_records.checks
+            writes |= of_records.writes
         return isinstance((yield from ask(Transact(checks, writes))), Committed)
 
     def _decide_lock(self, asked: Fact, node: str) -> RequestGenerator[Lock | None]:

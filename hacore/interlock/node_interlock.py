@@ -22,6 +22,7 @@ from hacore.core.protocol.table import Fact, Row, Table
 from hacore.interlock import lease_table as protocol
 from hacore.interlock import lock_table
 from hacore.interlock.deadline import WatchdogDeadline
+from hacore.interlock.hold_table import HOLD
 from hacore.interlock.kill import FinalKill, KillOrder
 from hacore.interlock.lease import Lease
 from hacore.interlock.lock_writes import LockRequest
@@ -43,7 +44,7 @@ class NodeInterlock(StateMachine):
         self.lease = Lease(node, timing)
         self.deadline = WatchdogDeadline(timing)
         self.kill = FinalKill()
-        self.ownership = Ownership(node, (tables or {}).get(OWNER.name, OWNER))
+        self.ownership = Ownership(node, *((tables or {}).get(table.name, table) for table in (OWNER, HOLD)))
         self.has_predecessor_ended = False
         self._event: Fact | None = None
         """The request or the answer for which the table takes its step."""

@@ -15,10 +15,11 @@ from hacore.core.documents.document_keys import HOLDS, MEMBERS, OWNERS, RESOURCE
 from hacore.core.protocol.job_requests import HoldView, Job, Permit, Receipt
 from hacore.core.protocol.requests import RequestGenerator, ask
 from hacore.core.protocol.round_requests import EmitEvent
-from hacore.core.protocol.store_requests import Committed, Conflict, Document, Read, Snapshot, Transact, Unavailable
+from hacore.core.protocol.store_requests import Committed, Conflict, Document, Read, Snapshot, Unavailable
 from hacore.core.protocol.table import Table
 from hacore.interlock import records
-from hacore.interlock.hold_records import group_by_service, read_holds
+from hacore.interlock.hold_records import group_by_service, make_owners_transaction, read_holds
+from hacore.interlock.hold_table import HOLD
 from hacore.interlock.job_terms import enforce_terms
 from hacore.interlock.locks import Lock, agent_lock_key
 from hacore.interlock.owners import ABSENT, OwnerRecord, Owners, read_owners
@@ -46,9 +47,10 @@ class Stay(Struct):
 class Ownership:
     """The owner records of one LRM process."""
 
-    def __init__(self, node: str, table: Table) -> None:
+    def __init__(self, node: str, table: Table, hold_table: Table = HOLD) -> None:
         self._node = node
         self._table = table
+        self._hold_table = hold_table
         self._snapshot: Snapshot | None = None
         """The last read, with the records as last written."""
         self._owners = Owners([], {})
@@ -218,11 +220,11 @@ class Ownership:
         self._movable = dict(self._movable.items() & change.movable.items())
         own = change.owners.select(self._node)
         self._guarded = guarded.union(sid for sid, record in own.items() if record.state == "guarded")
-        writes = change.to_writes()
-        answer = yield from ask(Transact(change.checks, writes))
+        transaction = make_owners_transaction(change, snapshot, self._hold_table)
+        answer = yield from ask(transaction)
         if isinstance(answer, Committed):
             self._is_current = True
-            written = {OWNERS: Document(writes[OWNERS], answer.revision)}
+            written = {key: Document(value, answer.revision) for key, value in transaction.writes.items()}
             self._take_view(Snapshot({**snapshot.documents, **written}, answer.revision))
         elif isinstance(answer, Conflict):
             self._is_current = was_current

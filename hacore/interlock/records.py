@@ -95,6 +95,8 @@ class RecordChange(Struct):
     """By service: its target."""
     overruled: dict[str, OwnerRecord] = {}
     """By service: the record that would have prevented its start."""
+    has_forgotten: bool = False
+    """Whether a record has ended because its service is not managed any more."""
     refused: set[str] = set()
     """The services whose change would have violated an invariant."""
 
@@ -129,6 +131,7 @@ class RecordPlanner(Struct):
             if not self._keeps_invariants(sid, before, after, change):
                 change.refuse(sid)
             elif after == ABSENT:
+                change.has_forgotten |= before != ABSENT
                 services.pop(sid, None)
             else:
                 services[sid] = after

@@ -71,9 +71,8 @@ class Disk(Struct, frozen=True):
 
     def request_records(self, sid: str, identities: Iterable[Identity]) -> HoldRequest:
         """Return the request of the service ``sid`` for the hold records of these identities of the disk."""
-        # Two cheap storage servers may give their disks the same WWID, so the content must be the same, too.
-        names = [f"{identity.key} {identity.uuid}" for identity in identities if identity.key]
-        return HoldRequest(sid, self.slot, frozenset(map(make_key, names)))
+        keys = (make_key(identity.key) for identity in identities if identity.key)
+        return HoldRequest(sid, self.slot, frozenset(keys))
 
     def _find_used_hold(self) -> Hold | None:
         return self.hold

@@ -20,6 +20,7 @@ from hacore.core.documents.document_keys import (
     ADMITTED,
     COMMANDS,
     FORMAT_KEY,
+    HOLDS,
     OWNERS,
     RESOURCES,
     STATUS,
@@ -152,7 +153,7 @@ class ClientTracker(LineChecker):
             self.message = {}
 
 
-MASTER_DOCUMENTS = frozenset({STATUS, ADMITTED, RESOURCES, COMMANDS, OWNERS})
+MASTER_DOCUMENTS = frozenset({STATUS, ADMITTED, RESOURCES, COMMANDS, OWNERS, HOLDS})
 """The documents that a master writes, except the locks that it releases."""
 NEVER_MIGRATED = (LOCK_PREFIX, heartbeat_key(""), lrm_key(""), machine_key(""), expiry_key(""))
 """The prefixes of the documents that are evidence about a node, so that a migration must not write them."""
@@ -169,7 +170,8 @@ def _may_write(action: str, line: Line) -> bool:
         patterns = ("defects/*", mark_key("*"), power_cut_key("*"))
         are_reports = all(any(fnmatch(key, pattern) for pattern in patterns) for key in others)
         return are_reports and heartbeat_key(node) in writes
-    if OWNERS in writes and not line["checks"].keys() >= {OWNERS, RESOURCES}:
+    records = writes.keys() & {OWNERS, HOLDS}
+    if records and not (OWNERS in records and line["checks"].keys() >= {*records, RESOURCES}):
         return False
     if action == "WRITE_CHANGES" and FORMAT_KEY in line["checks"]:  # only the steps of a migration depend on that
         return all(key in line["checks"] and not key.startswith(NEVER_MIGRATED) for key in writes)
@@ -351,9 +353,9 @@ class TableChecker(_RowChecker):
     def _check_owners_write(self, line: Line) -> None:
         if not self.has_read:
             self._fail("the owner records are written, but nothing was read since the last row", self.last_row_line)
-        if others := sorted(line.writes.keys() - {OWNERS}):
+        if others := sorted(line.writes.keys() - {OWNERS, HOLDS}):
             self._fail(f"the owner records must not be written together with {', '.join(others)}")
-        if unchecked := sorted({OWNERS, RESOURCES, agent_lock_key(line.node)} - line["checks"].keys()):
+        if unchecked := sorted({*line.writes, RESOURCES, agent_lock_key(line.node)} - line["checks"].keys()):
             self._fail(f"the owner records are written without a condition on {', '.join(unchecked)}")
 
     def _follow_heartbeat(self, line: Line) -> None:

@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 
 from hacore.core.daemons.lrm import Lrm
-from hacore.core.documents.document_keys import OWNERS
+from hacore.core.documents.document_keys import HOLDS, OWNERS
 from hacore.core.protocol.job_requests import Job, Permit
 from hacore.core.protocol.requests import Request, RequestGenerator
 from hacore.core.protocol.round_requests import Sleep
@@ -124,7 +124,7 @@ class Monitors:
         if isinstance(answer, Committed):
             self.run.written_s[answer.revision] = self.run.sim.unskipped_s
             after = self.run.read_store()
-        is_only_for_records = process and process.kind == "lrm" and request.writes.keys() == {OWNERS}
+        is_only_for_records = process and process.kind == "lrm" and request.writes.keys() - {HOLDS} == {OWNERS}
         if not is_only_for_records and (monitor := self.by_process.get(process)):  # the model has no owner records
             monitor.on_transaction(request, before, after)
         return answer

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -73,3 +73,18 @@ def acquire(
     if acquisition.rival:
         raise HoldTakenError(sid, acquisition.rival)
     raise ServiceError("the store has not confirmed that no other service holds what it needs", sid)
+
+
+def acquire_all(host: ServiceHost, permits: Permits, requests: Iterable[HoldRequest]) -> None:
+    """Ask for the records that running services lack, with one write. Raises :class:`HoldTakenError`."""
+    holdings = permits.holdings
+    waiting = []
+    for request in requests:
+        permitted = permits.find_holds(request.sid)
+        if permitted and not holdings.has_all(request, permitted):
+            waiting.append(holdings.enqueue(request, permitted))
+    if waiting:
+        host.write_holds(holdings)
+    for acquisition in waiting:
+        if acquisition.rival:
+            raise HoldTakenError(acquisition.request.sid, acquisition.rival)

@@ -13,7 +13,7 @@ from functools import cached_property, partial
 
 from msgspec import Struct
 
-from hacore.core.operations.acquisition import acquire, request_names
+from hacore.core.operations.acquisition import acquire_all, request_names
 from hacore.core.operations.driver import Part, ServiceError
 from hacore.core.protocol.job_requests import HoldView
 from hacore.core.protocol.requests import Handlers, run_requests
@@ -59,7 +59,10 @@ class _Uses(Struct):
 
 
 class HoldKeeper:
-    """Gets the records that a running service lacks. It releases none."""
+    """Gets the records that a running service lacks. It releases none.
+
+    Its task fails while another service has such a record, because the running one could not be started again.
+    """
 
     def __init__(self, host: LocalHost, permits: Permits) -> None:
         self._host = host
@@ -74,13 +77,12 @@ class HoldKeeper:
     def _record_all(self) -> None:
         views = self._permits.list_views()
         self._uses = {sid: uses for sid, uses in self._uses.items() if sid in views}
+        requests: list[HoldRequest] = []
         for sid, view in views.items():
             # The service may have ended, and its own monitor reports a disk that cannot be read.
             with suppress(ServiceError, OSError):
-                for request in self._list_requests(sid, view):
-                    # A warning reports two services on one disk, and neither can start again while the other runs.
-                    with suppress(ServiceError):
-                        acquire(self._host, self._permits, request)
+                requests += self._list_requests(sid, view)
+        acquire_all(self._host, self._permits, requests)
 
     def _list_requests(self, sid: str, view: HoldView) -> Iterator[HoldRequest]:
         uses = self._read_uses(sid)

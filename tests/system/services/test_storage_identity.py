@@ -19,7 +19,8 @@ from hacore.core.documents.lrm_status import LrmStatus
 from hacore.core.documents.manager_status import ServiceRecord, Status
 from hacore.core.documents.resources import Resource, resources_of
 from hacore.core.documents.settings_document import Settings
-from hacore.core.operations.driver import Config, StartRefusedError
+from hacore.core.operations.acquisition import HoldTakenError
+from hacore.core.operations.driver import Config, ServiceError, StartRefusedError
 from hacore.core.operations.service import Service
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.job_requests import HoldView, Permit
@@ -112,6 +113,16 @@ class Site:
         self.put_owner(self.sid, OwnerRecord("guarded", self.host.node, since=stay))
         slots = group_by_service(read_holds(self.read())).get(self.sid, {})
         return self.host.permits.accept(Permit(self.sid, stay, may_start=True, holds=HoldView(stay, stay, slots)))
+
+    def adopt(self) -> HoldKeeper:
+        """Mount the first disk by hand, and let the node find that. Returns a keeper that has begun an update."""
+        run_shell(f"mkdir -p {self.point}; mount {self.own} {self.point}")
+        service = self.assign()
+        service.record_found(service.parts[0])
+        self.permit()
+        keeper = HoldKeeper(self.host, self.host.permits)
+        keeper.observe()
+        return keeper
 
     def put_owner(self, sid: str, record: OwnerRecord) -> None:
         self.store.transact({}, {OWNERS: dump(Owners([], {**read_owners(self.read()).services, sid: record}))})
@@ -308,18 +319,37 @@ def test_disk_is_refused_under_any_name_while_another_service_may_run(tmp_path: 
 @in_own_namespaces
 def test_disk_of_an_adopted_service_is_recorded_without_a_restart(tmp_path: Path) -> None:
     with make_site(tmp_path, "disk:first", f"UUID={OWN_UUID}") as site:
-        run_shell(f"mkdir {site.point}; mount {site.own} {site.point}")
-        service = site.assign()
-        service.record_found(service.parts[0])
-        site.permit()
-        keeper = HoldKeeper(site.host, site.host.permits)
-        keeper.observe()
+        keeper = site.adopt()
         assert keeper.task.finish(now_s() + 60)
         revision = site.read().revision
         assert (keeper.task.finish(now_s() + 60), site.read().revision) == (True, revision)
         run_shell(f"umount {site.point}")  # the other node does not see that mount
         site.turn_to("disk:shop", STABLE, "node2")
         site.expect_refusal("that disk:first holds")
+
+
+@in_own_namespaces
+def test_running_service_whose_disk_another_one_holds_is_reported(tmp_path: Path) -> None:
+    with make_site(tmp_path, "disk:first", STABLE) as site:
+        site.start_and_stop()
+        site.turn_to("disk:shop", f"UUID={OWN_UUID}", "node2")
+        with pytest.raises(HoldTakenError, match=r"disk:shop.*that disk:first holds"):
+            site.adopt().task.finish(now_s() + 60)
+
+
+@in_own_namespaces
+def test_disk_that_another_service_mounts_is_not_exported(tmp_path: Path) -> None:
+    with make_site(tmp_path, "disk:first", f"UUID={OWN_UUID}") as site:
+        site.start_and_stop()
+        site.sid = "ocf:lun"
+        config = {"agent": "heartbeat:iSCSILogicalUnit", "parameters": {"path": STABLE}}
+        site.configure(config)
+        site.become("node2")
+        site.assign()
+        site.permit()
+        (disk,) = OcfDriver.list_disks(site.sid, config)
+        with pytest.raises(ServiceError, match="a disk that disk:first holds"):
+            site.keeper.check_start(site.sid, disk)
 
 
 @in_own_namespaces

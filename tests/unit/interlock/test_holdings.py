@@ -9,7 +9,7 @@ from hacore.interlock.hold_records import NAMES, HoldRequest, make_key, read_hol
 from hacore.interlock.holdings import MAX_ATTEMPTS, Holdings
 from hacore.interlock.owners import OwnerRecord
 from tests.unit.core.daemons.scripted_host import TIMEOUT
-from tests.unit.interlock.interlock_bench import DB, WEB, NodeBench, SiteHost
+from tests.unit.interlock.interlock_bench import DB, WEB, MasterBench, NodeBench, SiteHost
 
 DISK = "the slot of a disk"
 
@@ -101,18 +101,34 @@ def test_holder_that_may_run_keeps_its_records(site, db, record):
     assert db.write(request(DB, "x")) == [WEB]
 
 
-def test_holder_without_an_owner_record_keeps_them_while_the_configuration_is_invalid(site, web, db):
-    site.configure({DB: "b"})
-    assert web.node.follow()
+def test_holder_without_an_owner_record_keeps_them_while_the_configuration_is_invalid(site, db):
+    owners = site.get(OWNERS)
+    del owners["services"][WEB]
+    site.put(OWNERS, owners)
     site.put(RESOURCES, "invalid")
     assert db.write(request(DB, "x")) == [WEB]
 
 
-def test_records_of_a_removed_service_end_with_the_next_write(site, web, db):
-    site.configure({DB: "b"})
-    assert web.node.follow()
+@pytest.mark.parametrize("state", ["guarded", "frozen", "free"])
+def test_records_of_a_service_end_with_its_owner_record(site, web, db, state):
     assert db.write(request(DB, "y")) == [True]
+    if state != "guarded":
+        site.put_record(OwnerRecord(state, "a" if state == "frozen" else ""))
+    site.configure({DB: "b"})
+    assert web.node.follow() if state == "guarded" else MasterBench(site).write()
+    assert (site.describe(), list_holders(site)) == ("absent", {"y": DB})
+
+
+def test_end_of_a_service_loses_no_record_that_is_taken_meanwhile(site, web, db):
+    site.configure({DB: "b"})
+    web.node.precede_writes(lambda: db.write(request(DB, "y")))
+    assert web.node.follow()
     assert list_holders(site) == {"y": DB}
+
+
+def test_master_cannot_write_the_records(site, web):
+    assert MasterBench(site).write({HOLDS: {}})
+    assert web.permit(WEB).has(request(WEB, "x"))
 
 
 def test_holder_that_has_ended_loses_the_record_even_if_its_node_has_read_it_earlier(web, db):
