@@ -379,6 +379,7 @@ def test_keeper_lets_a_unit_start_only_on_its_node(machine: ConditionMachine) ->
 
 def test_interlock_overrules_duties_that_would_let_a_unit_start(machine: ConditionMachine) -> None:
     machine.write_unit("it.service", SLEEP)
+    run_keeper(machine, "node2")
     machine.start_service()
     run_keeper(machine, "node1")
     assert machine.can_start()
