@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from math import inf
 from pathlib import Path
 
 from msgspec import Struct
@@ -30,10 +31,17 @@ class _Watched(Struct):
     """What is known of the data of one service."""
 
     run: object = None
-    """What determines the sources of its data: its configuration, and whether it runs."""
+    """What determines the sources of its data: its configuration and those of its companions, and whether it runs."""
     search: DataSearch | None = None
     asked_s: float = 0.0
     places: list[str] = []
+    changed_s: float = 0.0
+    searched_s: float = -inf
+
+    def is_due(self) -> bool:
+        """Whether half of its own interval is over. Otherwise each start would repeat the search for all services."""
+        interval_s = min(self.searched_s - self.changed_s + FIRST_INTERVAL_S, LONGEST_INTERVAL_S)
+        return now_s() - self.searched_s >= interval_s / 2
 
 
 class LocalDataCollector(Collector[dict[str, list[str]]]):
@@ -68,15 +76,20 @@ class LocalDataCollector(Collector[dict[str, list[str]]]):
     def _examine(self, duties: NodeDuties, sid: str, known: _Watched, *, is_running: bool) -> None:
         resources = {other: self._read_started(duties, other) for other in duties.rules.companions(sid)}
         resource = resources[sid]
-        is_changed = (resource, is_running) != known.run
+        is_changed = (resources, is_running) != known.run
         if is_changed:
             self.interval_s = FIRST_INTERVAL_S
+            known.changed_s = now_s()
+            known.searched_s = -inf
+        elif not known.is_due():
+            return
         if known.search is None or is_changed or now_s() - known.asked_s >= SOURCES_INTERVAL_S:
             service = open_service(sid, resource.config, self._home, duties.node, resource.holds)
             known.search = DataSearch(service, self._home)
             known.asked_s = now_s()
-            known.run = resource, is_running
+            known.run = resources, is_running
         known.places = known.search.find_local(list_moving_holds(resources, resources), known.places)[:MAX_PLACES]
+        known.searched_s = now_s()
 
     def _read_started(self, duties: NodeDuties, sid: str) -> Resource:
         """Return the service as it was started, because a disk that was added since then covers nothing yet."""
