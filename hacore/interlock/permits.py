@@ -58,8 +58,8 @@ class Permits:
         return permit.holds if permit and permit.may_start else HoldView(0, 0, {})
 
     def list_views(self) -> dict[str, HoldView]:
-        """Return the present holds of each service that may start."""
-        permits = self._valid.copy().values()
+        """Return the present holds of each service that may start, unless a start is getting its own."""
+        permits = [permit for permit in self._valid.copy().values() if permit.sid not in self._changing]
         return {permit.sid: self.holdings.find_view(permit.sid, permit.holds) for permit in permits if permit.holds}
 
     def is_valid(self, permit: Permit) -> bool:

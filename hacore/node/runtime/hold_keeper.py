@@ -89,7 +89,8 @@ class HoldKeeper:
         yield uses.names
         for part, disk in uses.disks:
             # The read of a disk could make a stop fail that begins just then, so a recorded one is left alone.
-            if disk.slot not in uses.identified and disk.slot not in view.slots.values():
+            is_known = disk.slot in uses.identified or disk.slot in view.slots.values()
+            if not is_known and (part.sid == sid or self._host.started.is_part_started(part)):
                 found = disk.identify_used(part.sid, self._host.home)
                 uses.identified[disk.slot] = disk.request_records(sid, found)
         yield from uses.identified.values()

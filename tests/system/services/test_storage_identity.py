@@ -338,6 +338,13 @@ def test_running_service_whose_disk_another_one_holds_is_reported(tmp_path: Path
 
 
 @in_own_namespaces
+def test_keeper_leaves_the_disks_to_a_start_that_has_not_checked_them_yet(tmp_path: Path) -> None:
+    with make_site(tmp_path, "disk:shop", STABLE) as site, site.host.permits.changing(site.sid):
+        assert site.adopt().task.finish(now_s() + 60)
+        assert read_holds(site.read()) == {}
+
+
+@in_own_namespaces
 def test_disk_that_another_service_mounts_is_not_exported(tmp_path: Path) -> None:
     with make_site(tmp_path, "disk:first", f"UUID={OWN_UUID}") as site:
         site.start_and_stop()
