@@ -17,6 +17,7 @@ from hacore.core.documents.rules import CheckOfNode
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.evidence.observations import Processes
 from hacore.core.evidence.reset import find_reset_reasons
+from hacore.core.operations.acquisition import HoldTakenError, acquire_all, request_names
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.release import search_end
 from hacore.core.operations.searches import CopySearch, explain_outside_starts, is_present
@@ -220,6 +221,10 @@ class RequestHandler(PeerNetwork, Replicas):
         node.workers.append(process := SimProcess(self.next_number(), "worker", node, worker, lrm, worker.work()))
         process.operations = JobOperations(self._get_host(node), lrm.supervision, job, lrm.permits.accept(permit))
         self.schedule(self.rng.uniform(0, 0.02) + node.worker_delays_s.pop(job.sid, 0.0), self.answer, process)
+        if job.state == "watch" and (started := node.started.get(job.sid)) is not None:
+            host = self._get_host(node)
+            with suppress(HoldTakenError):  # a real node does this in the background, and reports the error
+                acquire_all(host, lrm.permits, [request_names(host, job.sid, started)])
 
     def _collect_outcomes(self, process: SimProcess, _: CollectOutcomes) -> object:
         ended = tuple(process.outcomes)

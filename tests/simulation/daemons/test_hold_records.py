@@ -38,3 +38,13 @@ def test_hold_record_follows_its_service_and_passes_on_after_its_stop() -> None:
     assert cluster.sim.store[HOLDS].revision == revision
     cluster.request(OWNER, "stopped")
     cluster.wait_until(600, lambda: cluster.find_devices() == {OTHER: "sda"})
+
+
+def test_running_service_gets_its_records_without_a_restart() -> None:
+    cluster = DiskCluster()
+    records = cluster.read(HOLDS)
+    cluster.sim.write(HOLDS, None)
+    cluster.assert_devices_stay()
+    assert cluster.read(HOLDS) == records
+    cluster.write(OTHER, "sda")
+    cluster.assert_devices_stay()

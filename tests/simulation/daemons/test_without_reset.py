@@ -9,6 +9,7 @@ from hacore.core.evidence import verdicts
 from hacore.core.evidence.observations import MainProcess, Processes, Unknown
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.core.protocol.job_requests import KillServices
+from hacore.interlock import ownership
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from tests.simulation.daemons.outage_scenarios import OutageCluster
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, violates
@@ -103,6 +104,8 @@ def test_fault_runs_notice_a_kill_of_undeclared_services(monkeypatch: pytest.Mon
 
     run_faults()
     monkeypatch.setattr(Resource, "is_safe_to_kill", lambda *_: True)
+    run_faults()  # the interlock reads the declaration itself
+    monkeypatch.setattr(ownership, "enforce_terms", lambda job, _: job)
     with violates("NoLateWrite"):
         run_faults()
 
