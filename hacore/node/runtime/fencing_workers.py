@@ -52,11 +52,14 @@ class DeviceMonitor:
     """
 
     def __init__(self, target: str, device: DeviceSettings, home: Path) -> None:
-        self.target, self.device, self._home = target, device, home
+        self.target = target
+        self.device = device
+        self._home = home
         self.name = name_device(target, device)
         self.history = PowerHistory()
         self._lock = threading.Lock()
-        self._heartbeat_revision, self._read_s = 0, 0.0
+        self._heartbeat_revision = 0
+        self._read_s = 0.0
         self._task = BackgroundTask(self.query, f"monitor {target}")
 
     def observe_heartbeat(self, snapshot: Snapshot) -> None:
@@ -64,7 +67,8 @@ class DeviceMonitor:
         revision = snapshot[heartbeat_key(self.target)].revision
         if revision != self._heartbeat_revision and not has_departed(snapshot, self.target):
             self.note_alive(self._read_s)
-        self._heartbeat_revision, self._read_s = revision, now_s()
+        self._heartbeat_revision = revision
+        self._read_s = now_s()
 
     def note_alive(self, alive_s: float) -> None:
         """Record that the node was alive at this time, or later."""
@@ -139,7 +143,8 @@ class FencingWorkers:
     """Starts queries, power-offs and power-ons, and collects their outcomes. ``wake`` is set when one needs a round."""
 
     def __init__(self, wake: threading.Event, home: Path) -> None:
-        self._tasks, self._home = TaskRunner[PowerOutcome](wake), home
+        self._tasks = TaskRunner[PowerOutcome](wake)
+        self._home = home
         self._power_ons = TaskRunner[PowerOnOutcome](wake)
         self._queries = TaskRunner[PowerReport](wake, lambda report: "off" in report.states)
         self._monitors: list[DeviceMonitor] = []
@@ -173,7 +178,9 @@ class FencingWorkers:
 
     def list_powered(self, since_s: float) -> list[str]:
         """Return the nodes of which a device has last reported on, and has done so after this time."""
-        return [it.target for it in self._monitors if it.history.on_s > since_s and not it.history.off_s]
+        return [
+            monitor.target for monitor in self._monitors if monitor.history.on_s > since_s and not monitor.history.off_s
+        ]
 
     def query_power(self, request: QueryPower) -> None:
         """See :class:`QueryPower`."""

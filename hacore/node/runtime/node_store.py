@@ -17,7 +17,9 @@ class NodeStore:
     """The store of a node's daemon: once another machine is registered, the daemon can neither write nor read."""
 
     def __init__(self, store: Store, node: str, instance: str) -> None:
-        self._store, self._node, self.instance = store, node, instance
+        self._store = store
+        self._node = node
+        self.instance = instance
         self._revision = -1
         """The last revision of the registration that named no other machine; negative before the first read."""
         self.is_replaced = False
