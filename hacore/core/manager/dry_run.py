@@ -519,7 +519,8 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
         raise RefusedError(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")
     if agent_lock_of(snapshot, node).owner or state in HEALTHY_NODE_STATES:
         raise RefusedError(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")
-    if owned := read_owners(snapshot).select(node):  # after its removal, nothing could free these records
+    owned = [sid for sid, record in read_owners(snapshot).services.items() if node in {record.node, record.target}]
+    if owned:  # after its removal, nothing could free these records
         raise RefusedError(
             f"{', '.join(sorted(owned))} may still run on {node}; start hacore there, or switch the machine off and "
             f"run `hacore node fence {node} --already-off`"

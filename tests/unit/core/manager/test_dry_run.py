@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 
 from hacore.core.documents.document_codec import dump
-from hacore.core.documents.document_keys import COMMANDS
+from hacore.core.documents.document_keys import COMMANDS, OWNERS
 from hacore.core.documents.instructions import append_command, parse_instruction
 from hacore.core.documents.manager_status import Disarm, NodeFailure, ServiceRecord
 from hacore.core.documents.operator_documents import commands_of
@@ -20,6 +20,7 @@ from hacore.core.errors import RefusedError
 from hacore.core.manager import dry_run as module
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.protocol.store_requests import Snapshot
+from hacore.interlock.owners import OwnerRecord, Owners
 from hacore.services.registry import describe_service
 from tests.unit.core.manager.cluster_state import (
     MASTER_NODE,
@@ -189,6 +190,16 @@ def test_removal_of_a_node_advises_to_remove_its_unmanaged_service() -> None:
     cluster = ClusterState(resources={WEB: Resource("n1", "ignored")})
     with pytest.raises(RefusedError, match=f"run `hacore remove {WEB}`"):
         module.check_node_can_leave(cluster.snapshot(), "n1")
+
+
+@pytest.mark.parametrize("record", [OwnerRecord("frozen", "n3", since=1), OwnerRecord("guarded", "n1", "n3", 1)])
+def test_node_cannot_be_removed_while_an_owner_record_names_it(record):
+    cluster = running_cluster()
+    cluster.lose_nodes("n3")
+    snapshot = cluster.snapshot()
+    module.check_node_can_leave(snapshot, "n3")
+    with pytest.raises(RefusedError, match=f"{WEB} may still run on n3"):
+        module.check_node_can_leave(with_documents(snapshot, {OWNERS: dump(Owners([], {WEB: record}))}), "n3")
 
 
 def test_node_that_does_not_return_from_a_reboot() -> None:
