@@ -135,7 +135,10 @@ class IdentityKeeper(DiskGuard):
         try:
             acquire(self._host, self._permits, request, lambda: bool(request.keys) and not disk.is_mounted())
         except HoldTakenError as problem:
-            advice = "give each service its own disk, and a copy of a disk its own UUID"
+            advice = (
+                "give each service its own disk, and a copy of a disk its own UUID; "
+                f"if {problem.rival} has another disk now, run `hacore restart {problem.rival}`"
+            )
             text = f"{disk.name} is a disk that {problem.rival} holds"
             raise ServiceError(text, use.part.sid, advice=advice) from problem
 

@@ -309,7 +309,7 @@ def test_disk_is_refused_under_any_name_while_another_service_may_run(tmp_path: 
         run_shell(f"ln -s {site.own} /dev/disk/by-id/alias")
         site.start_and_stop()
         site.turn_to(sid, STABLE, "node2")
-        site.expect_refusal("that disk:first holds")
+        site.expect_refusal("that disk:first holds", "`hacore restart disk:first`")
         site.put_owner("disk:first", OwnerRecord("free"))
         site.start_and_stop()
         site.turn_to("disk:first", name, "node1")
