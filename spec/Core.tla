@@ -9,7 +9,8 @@
 (* down, the agreement of all peers replaces a renewal. A power-off replaces the wait.  *)
 (*                                                                                      *)
 (* No step has to be taken: a process that is paused or cut off just takes none.        *)
-(* Left out are changes of the peers: see README.md.                                    *)
+(* Left out are changes of the peers, the steps of a live move, writes that outlast a   *)
+(* service, and what two services share. The proof with Z3 has them: see README.md.     *)
 EXTENDS Naturals
 
 CONSTANTS Node,
@@ -90,7 +91,6 @@ Feed(n) ==  \* However late the answer is, the deadline counts from the request.
   CanMove(n, node[n].due) /\ Local(n, [Moved(n, node[n].due) EXCEPT !.due = 0, !.active = TRUE])
 
 (* Only then does it read the record. Its worker may start the service much later.      *)
-(* For brevity, the LRM writes the record itself; the real one reports to the master.   *)
 
 IsMine(n, state) == node[n].active /\ record = [state |-> state, home |-> n]
 

@@ -10,8 +10,8 @@ live are not used, so the expiry of a lock is judged by the process that wants t
 3. Each new owner raises the token. Writes and releases are conditional on it.
 
 If the owner sent its last renewal at real time s, the store wrote it at or after s. So the watcher saw it after s and
-takes the lock after s + lifetime: after the owner's node was reset, if the inequality in
-:mod:`hacore.core.protocol.durations` holds.
+takes the lock after s + lifetime. By then the owner's node was reset, because the lifetime is at least ``watchdog_s``
+plus ``reset_s``, with a margin for the drift of both clocks (:mod:`hacore.core.protocol.durations`).
 
 The owner of a node's lock can also extend this *lease* without the store. The lock lists its *peers*, and only their
 clocks count for its expiry. If each of them restarts its count after a request that was sent at s, the same argument

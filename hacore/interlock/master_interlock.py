@@ -108,7 +108,10 @@ class MasterInterlock:
         return requests
 
     def agree(self, request: LeaseMessage) -> RequestGenerator[None]:
-        """Restart the count for the node's lock, and only then agree to extend its lease."""
+        """Restart the count for the node's lock, and only then agree to extend its lease.
+
+        That is harmless if the lock was taken already: the node's deadline has then ended, and cannot move any more.
+        """
         self._tracker.extend(agent_lock_key(request.node), self.collected_s)
         yield SendAgreement(request.node, request.number)
 

@@ -81,7 +81,7 @@ class PermitUse:
         self.stopped_parts: set[str] = set()
         """The parts whose stop this job has verified, unless they were started or found since."""
         self.is_stop_finished = False
-        """Whether the holds of these parts have ended, too, and the barrier for their writes is passed."""
+        """Whether the holds of these parts have ended, too, and no write of theirs is left."""
         self.move: MoveResult = "unused"
 
     def may_move(self, target: str) -> bool:
