@@ -13,7 +13,11 @@ from pathlib import Path
 
 import pytest
 
+from hacore.admin.api.store_access import read_unchecked
+from hacore.core.documents.document_keys import HOLDS
 from hacore.core.documents.settings_document import Settings
+from hacore.core.protocol.store_requests import Committed
+from hacore.interlock.hold_records import read_holds
 from hacore.node.config.directory import timing_of
 from hacore.node.config.store_backends import EtcdBackend
 from tests.support.clusters.systemd_cluster import MAX_WAIT_S, TwoNodeCluster
@@ -107,6 +111,16 @@ def test_stop_ends_all_processes_of_the_service(cluster: BasicCluster, sid: str)
     assert cluster.list_running() == others
     assert int(cluster.a.run_ok("pgrep -cxf 'sleep infinity'")) == len(others), "each program has a helper process"
     cluster.a.operator.start(sid, no_wait=True)
+
+
+def test_running_services_have_their_hold_records_again_after_a_loss(cluster):
+    before = read_runs(cluster.a.shared)
+    with cluster.etcd.connect() as store:
+        records = read_holds(read_unchecked(store, HOLDS))
+        assert "group:shop" in {record.sid for record in records.values()}
+        assert isinstance(store.transact({}, {HOLDS: {}}), Committed)
+        cluster.wait_for("the hold records", lambda: read_holds(read_unchecked(store, HOLDS)) == records)
+    assert read_runs(cluster.a.shared) == before
 
 
 def test_services_run_on_while_the_store_is_away(cluster: BasicCluster) -> None:
