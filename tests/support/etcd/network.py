@@ -105,8 +105,11 @@ class Network:
         self._filter(receiver, f"udp sport {source_port} drop")
 
     def drop_data(self, receiver: int) -> None:
-        """Drop the TCP segments to ``receiver`` that are longer than a SYN: connections open, but deliver nothing."""
-        self._filter(receiver, "ip protocol tcp ip length > 60 drop")
+        """Let TCP connections to ``receiver`` open, but deliver neither data nor their end.
+
+        The answer to a FIN would restart the timers that the sender's kernel has stopped at the close.
+        """
+        self._filter(receiver, "ip protocol tcp ip length > 60 drop\ntcp flags & fin == fin drop")
 
     def drop_large_answers(self, sender: int) -> None:
         """Drop the large packets from ``sender`` to this process, as a link with too small an MTU does."""
