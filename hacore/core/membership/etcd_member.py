@@ -136,6 +136,8 @@ ConditionPathExists=!{OUTDATED_FILE}
 [Service]
 Restart=always
 RestartSec=2
+# Without a majority, etcd may never finish its stop, and delay the reboot that restores the majority.
+TimeoutStopSec=15
 # etcd 3.7 ignores the settings that have EXPERIMENTAL_ in their names.
 ExecStartPre=-+/bin/sh -c '{_RENAME_SCRIPT}'
 EnvironmentFile=-{RENAMED_FILE}

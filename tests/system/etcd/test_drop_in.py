@@ -1,4 +1,4 @@
-"""Each release of etcd gets hacore's settings under the names that it reads, from the real drop-in under systemd."""
+"""The real drop-in of etcd's unit, under systemd: it renames the settings for each release, and limits the stop."""
 
 import shlex
 from collections.abc import Iterator
@@ -51,3 +51,12 @@ def test_member_starts_and_reads_the_setting(machine: SystemdMachine, release: s
     machine.run("systemctl", "restart", "etcd")
     pattern = shlex.quote(f"recognized and used.*{prefix}PEER_SKIP_CLIENT_SAN_VERIFICATION")
     assert machine.run_shell(f"grep -w {pattern} {log}")
+
+
+def test_member_that_ignores_its_stop_is_killed_long_before_systemd_would(machine):
+    machine.write_unit("etcd.service", """ExecStart=sh -c 'trap "" TERM; echo >/run/deaf; exec sleep infinity'""")
+    machine.run("systemctl", "restart", "etcd")
+    machine.run_shell("until [ -e /run/deaf ]; do sleep 0.1; done")
+    machine.run("systemctl", "stop", "etcd")
+    shown = machine.run_shell("systemctl show -p Result -p TimeoutStopUSec etcd")
+    assert sorted(shown.split()) == ["Result=timeout", "TimeoutStopUSec=15s"]
