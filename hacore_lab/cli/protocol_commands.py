@@ -289,18 +289,19 @@ def diagram(
       hacore protocol diagram --tables mine.json
                                         draw a variant into diagrams-mine/
 
-    Each table gets a folder with its diagram (TABLE/TABLE.svg) and its page (TABLE/README.md), which has the theory,
-    all rows, and the meaning of each named guard, fact and action. A large table has an overview and one diagram for
-    each state. README.md lists all tables. It also shows four stories (stories/NAME.svg): the rows of a failover, an
-    update, a move and a failed start, in their order. Only missing and stale files are written; generated files that no
-    table needs are removed.
+    Each table gets a folder with its overview (TABLE/TABLE.svg), the diagrams of its rows, and its page
+    (TABLE/README.md), which has the theory, all rows, and the meaning of each named guard, fact and action. README.md
+    lists all tables. It also shows the default timing of a failover (timing.svg), and four stories (stories/NAME.svg):
+    the rows of a failover, an update, a move and a failed start, in their order. Only missing and stale files are
+    written; generated files that no table needs are removed.
 
     --tables takes the same files as `hacore protocol check --tables`. It draws only the tables that differ from
     hacore's, and marks the changed rows in yellow.
 
-    How to read a diagram: a box is a state, and lists its rows. They are tried in the order of their numbers, and the
-    first whose guard holds fires. `&` is and, `|` is or, `~` is not. `!` precedes a row's actions, and `given` the
-    conditions that the store checks in the same write. The colour of a row shows where it takes effect.
+    In an overview, the thick line is the table's part in a failover, or else its ordinary life cycle. In a diagram of
+    rows, a box is a state, and lists its rows. They are tried in the order of their numbers, and the first whose guard
+    holds fires. `&` is and, `|` is or, `~` is not. `!` precedes a row's actions, and `given` the conditions that the
+    store checks in the same write. The colour of a row shows where it takes effect.
     """
     with needs_extra("diagrams"):
         from hacore_lab.diagrams.render import generate, stale_files

@@ -1,10 +1,10 @@
-"""Diagrams of the tables and of common sequences of rows (stories), as source text for Graphviz.
+"""Diagrams of the rows of tables and of common sequences of rows (stories), as source text for Graphviz.
 
-All pictures of a table have one layout. A state is a box that lists its rows, and each row names its target. So arrows
-need no labels, which a reader could not match to them where arrows run side by side.
+A state is a box that lists its rows, and each row names its target. So arrows need no labels, which a reader could not
+match to them where arrows run side by side.
 
-A small table is one picture. A large one has an overview of its states, and one picture for each of them, with its
-phases. Thick arrows show the normal life cycle. The same table always gives the same text.
+The rows of a small table are one picture. A large table has one picture for each state, with its phases. The same table
+always gives the same text.
 
 On a page that is 880 pixels wide, no text may be smaller than 9 pixels; a test measures that.
 
@@ -23,7 +23,7 @@ from typing import NamedTuple, TypeAlias
 from graphviz import Digraph
 
 from hacore.core.protocol.table import ALWAYS, Row, Scope, State, Table
-from hacore_lab.diagrams.life_cycles import DETOURS, LIFE_CYCLES, Arrow, list_arrows, thin_out
+from hacore_lab.diagrams.life_cycles import Arrow
 from hacore_lab.diagrams.named_guards import format_guard
 from model_check.report.changed_rows import find_changes, find_new_names
 from model_check.report.svg_style import MARKED
@@ -97,26 +97,6 @@ STORIES = (
     ),
 )
 
-MAIN_PATH = (
-    "service.new.start",
-    "service.started.lost",
-    "service.fence.fenced",
-    "service.recovery.start",
-    "service.started.relocate",
-    "service.relocate.done",
-    "service.started.stop",
-    "service.request_stop.done",
-    "service.stopped.start",
-    "service.request_start.start",
-)
-"""The rows to read first. Their states and targets come from the table."""
-
-SEQUENCES = (
-    ("takeover.switched.continue", "takeover.watching.force"),
-    ("takeover.recovering.decide", "takeover.watching.force"),
-)
-"""A row that records a decision on disk, and the row that then finds it there. Targets alone hide that sequence."""
-
 GENERATED_NOTICE = "Generated from hacore/core/protocol by `hacore protocol diagram`. Change the table, not this file."
 """In every file that is generated here."""
 
@@ -128,8 +108,6 @@ MAX_STACKED_ROWS = 6
 """A state with more rows than this shows them in three columns, or else it would be a wall of text."""
 MAX_TARGETS_ABREAST = 2
 """Further targets of a state are drawn lower, because a picture may grow only downwards."""
-STAGGERED_PICTURES = {"takeover: overview"}
-"""These fit on a page only if each target is drawn lower than the one before."""
 
 DECISION = "decision"
 COLOURS = {
@@ -149,13 +127,9 @@ LEGEND = {
     Scope.SERVICE: "effect on a service",
 }
 SIGNS = "Actions follow '!'. The store writes only if the conditions after 'given' hold."
-LIFE_CYCLE_NOTE = "Thick arrows are the normal life cycle."
-TABLE_NOTE = f"{LIFE_CYCLE_NOTE} The first row of a box whose guard holds fires. {SIGNS}"
+TABLE_NOTE = f"The first row of a box whose guard holds fires. {SIGNS}"
 STATE_NOTE = f"The first row of a box whose guard holds fires. Grey boxes are in other pictures. {SIGNS}"
-MAIN_PATH_NOTE = f"Start, stop, move and failover. All other rows and states are left out here. {SIGNS}"
 STORY_NOTE = f"A box is a row that fires, with its guard. The arrows between boxes name the states. {SIGNS}"
-OVERVIEW_NOTE = f"{LIFE_CYCLE_NOTE} A box lists all rows that leave its state. The state's own picture has the guards."
-THINNED_NOTE = "Some of these rows have no arrow here."
 GREY, LIGHT, PALE = "#777777", "#cccccc", "#f5f5f2"
 FONT = "Courier"
 """The layout's font. All fixed-width fonts are about equally wide, so text fits whichever of them displays it."""
@@ -164,15 +138,12 @@ BOX_WIDTH, WIDE_BOX_WIDTH, STORY_WIDTH = 32, 84, 28
 
 
 def dot_sources(table: Table) -> dict[str, str]:
-    """The dot text of each picture of a table by the picture's name."""
+    """The dot text of each picture of a table's rows by the picture's name."""
     if len(table.rows) <= MAX_ROWS_PER_DIAGRAM:
-        life_cycle = list_arrows(table, LIFE_CYCLES, {})
-        return {table.name: _draw_rows(table, table.name, TABLE_NOTE, table.states, table.rows, life_cycle=life_cycle)}
-    sources = {table.name: _draw_overview(table)}
-    if main := _list_main_rows(table):
-        on_path = [state for state in table.states if any(row.state == state.name for row in main)]
-        title = f"{table.name}: the main path"
-        sources[f"{table.name}.main_path"] = _draw_rows(table, title, MAIN_PATH_NOTE, on_path, main)
+        return {
+            f"{table.name}.rows": _draw_rows(table, f"{table.name}: all rows", TABLE_NOTE, table.states, table.rows)
+        }
+    sources = {}
     for shown, states in group_states(table).items():
         if rows := [row for state in states for row in table.by_state[state.name]]:
             sources[f"{table.name}.{shown}"] = _draw_rows(table, f"{table.name}.{shown}", STATE_NOTE, states, rows)
@@ -219,57 +190,19 @@ def effect_kind(row: Row) -> str:
 # -------------------------------------------------------------------------------------------------- whole pictures
 
 
-def _list_main_rows(table: Table) -> list[Row]:
-    """Return the rows of the main path, with those of the states that a variant has put on it."""
-    main = [row for row in table.rows if row.id in MAIN_PATH]
-    new_states = [state.name for state in table.states if state in find_new_names(table)]
-    for row in main:  # the list grows meanwhile
-        if row.target in new_states:
-            new_states.remove(row.target)
-            main += table.by_state[row.target]
-    return main
-
-
-def _draw_rows(
-    table: Table,
-    title: str,
-    note: str,
-    states: Sequence[State],
-    rows: Sequence[Row],
-    *,
-    life_cycle: Sequence[Arrow] = (),
-) -> str:
+def _draw_rows(table: Table, title: str, note: str, states: Sequence[State], rows: Sequence[Row]) -> str:
     """Draw states, each with those of ``rows`` that it has, in full."""
-    graph = _new_graph(title, note, rows, _describe_changes(table))
+    graph = _new_graph(title, note, rows, describe_changes(table))
     for state in states:
         own = [row for row in rows if row.state == state.name]
         is_wide = len(states) == 1 or len(own) > MAX_STACKED_ROWS
         sentence = _wrap(state.sentence, WIDE_BOX_WIDTH if is_wide else BOX_WIDTH, GREY)
         _add_box(graph, table, state, sentence, [_format_row(table, row, is_wide) for row in own])
-    _add_arrows(graph, table, _group_rows(rows, {}), [state.name for state in states], life_cycle)
+    _add_arrows(graph, group_rows(rows, {}), [state.name for state in states])
     return str(graph.source)
 
 
-def _draw_overview(table: Table) -> str:
-    """Draw the states without their phases, each with the rows that leave it, and those that a variant has changed."""
-    changes, boxes = find_changes(table), table.public_names
-    rows = [row for row in table.rows if boxes[row.state] != boxes[row.target] or row.id in changes]
-    arrows = _group_rows(rows, boxes)
-    life_cycle = list_arrows(table, LIFE_CYCLES, boxes)
-    changed = [arrow for arrow, shared in arrows.items() if any(row.id in changes for row in shared)]
-    drawn = thin_out(arrows, {*life_cycle, *list_arrows(table, DETOURS, boxes), *changed})
-    note = OVERVIEW_NOTE if len(drawn) == len(arrows) else f"{OVERVIEW_NOTE} {THINNED_NOTE}"
-    graph = _new_graph(f"{table.name}: overview", note, rows, _describe_changes(table))
-    for shown in group_states(table):
-        own = [row for row in rows if boxes[row.state] == shown]
-        _add_box(graph, table, table.states_by_name[shown], [], _format_exits(table, own))
-        if table.by_state[shown]:
-            graph.node(shown, URL=f"{table.name}.{shown}.svg")
-    _add_arrows(graph, table, {arrow: arrows[arrow] for arrow in drawn}, boxes.values(), life_cycle)
-    return str(graph.source)
-
-
-def _group_rows(rows: Iterable[Row], boxes: Mapping[str, str]) -> Arrows:
+def group_rows(rows: Iterable[Row], boxes: Mapping[str, str]) -> Arrows:
     """Group the rows that leave a box by the boxes that they connect. ``boxes`` names the box of a phase."""
     arrows: Arrows = {}
     for row in rows:
@@ -279,7 +212,7 @@ def _group_rows(rows: Iterable[Row], boxes: Mapping[str, str]) -> Arrows:
     return arrows
 
 
-def _describe_changes(table: Table) -> list[str]:
+def describe_changes(table: Table) -> list[str]:
     """Return a sentence for each difference between a variant and hacore's table."""
     new = [f"new {type(name).__name__.lower()} {name.name}: {name.sentence}" for name in find_new_names(table)]
     return [*(f"{row}: {change}" for row, change in find_changes(table).items()), *new]
@@ -293,9 +226,9 @@ def _new_graph(title: str, note: str, rows: Iterable[Row], changes: Sequence[str
     kinds = set(map(effect_kind, rows))
     colours = (f'<font color="{COLOURS[each]}"><b>{text}</b></font>' for each, text in LEGEND.items() if each in kinds)
     lines = [f'<font point-size="14"><b>{escape(title)}</b></font>', "   ".join(colours)]
-    heading = _format_cells([lines + _wrap(note, colour=GREY)])
+    heading = format_cells([lines + _wrap(note, colour=GREY)])
     if changes:
-        heading += _format_cells([[line for change in changes for line in _wrap(change)]], is_marked=True)
+        heading += format_cells([[line for change in changes for line in _wrap(change)]], is_marked=True)
     graph = Digraph(title, comment=GENERATED_NOTICE)
     graph.attr(nodesep="0.1", ranksep="0.3", fontname=FONT, fontsize="11")
     graph.attr(label=f'<<table border="0">{heading}</table>>', labelloc="t", labeljust="l")
@@ -314,26 +247,15 @@ def _add_box(graph: Digraph, table: Table, state: State, note: list[str], rows: 
         graph.edge("start", state.name)
 
 
-def _add_arrows(
-    graph: Digraph, table: Table, arrows: Arrows, inside: Container[str], life_cycle: Sequence[Arrow]
-) -> None:
-    abreast = 1 if graph.name in STAGGERED_PICTURES else MAX_TARGETS_ABREAST
-    # The layout follows the first arrows downwards, and bends later ones back.
-    for source, target in dict.fromkeys(arrow for arrow in (*life_cycle, *arrows) if arrow in arrows):
+def _add_arrows(graph: Digraph, arrows: Arrows, inside: Container[str]) -> None:
+    for source, target in arrows:
         end = target
         if target not in inside:  # each arrow gets a grey box of its own, which keeps the arrow short
             end = f"{source} to {target}"
             graph.node(end, target, color=GREY, fontcolor=GREY, fontsize="9")
         colour = COLOURS[max(map(effect_kind, arrows[source, target]), key=list(COLOURS).index)]
-        if (source, target) in life_cycle:
-            graph.edge(source, end, color=colour, penwidth="3", weight="10")
-        else:
-            index = [ends for ends in arrows if ends[0] == source].index((source, target))
-            graph.edge(source, end, color=colour, minlen=str(1 + index // abreast))
-    for ids in SEQUENCES:
-        first, then = map(table.by_id.get, ids)
-        if first and then and first.target == then.state and first.state in inside and then.target in inside:
-            graph.edge(first.state, then.target, f" via {then.state}", style="dashed")
+        index = [ends for ends in arrows if ends[0] == source].index((source, target))
+        graph.edge(source, end, color=colour, minlen=str(1 + index // MAX_TARGETS_ABREAST))
 
 
 def _format_row(table: Table, row: Row, is_wide: bool) -> str:
@@ -347,7 +269,7 @@ def _format_row(table: Table, row: Row, is_wide: bool) -> str:
     if row.ends_round:
         target += _wrap("ends the round", colour=GREY)
     cells = [name, description, target] if is_wide else [name + description + target]
-    return _format_cells(cells, row.id in find_changes(table))
+    return format_cells(cells, row.id in find_changes(table))
 
 
 def _describe_row(table: Table, row: Row, width: int) -> list[str]:
@@ -360,27 +282,6 @@ def _describe_row(table: Table, row: Row, width: int) -> list[str]:
     return lines
 
 
-def _format_exits(table: Table, rows: Sequence[Row]) -> list[str]:
-    """Return the lines of a box in an overview: one per target, and one per changed row, with its guard and actions."""
-    changes, boxes = find_changes(table), table.public_names
-    unchanged = _group_rows((row for row in rows if row.id not in changes), boxes)
-    lines = [
-        _format_cells([dict.fromkeys(map(_format_exit, shared)), _wrap(f"→ {target}")])
-        for (_, target), shared in unchanged.items()
-    ]
-    for row in rows:
-        if row.id in changes:
-            name = _paint(row, row.id.rpartition(".")[2])
-            target = "stays" if boxes[row.target] == boxes[row.state] else f"→ {boxes[row.target]}"
-            lines.append(_format_cells([[name, *_describe_row(table, row, BOX_WIDTH)], _wrap(target)], is_marked=True))
-    return lines
-
-
-def _format_exit(row: Row) -> str:
-    name = row.id.rpartition(".")[2]
-    return _paint(row, f"{name} ! {row.effect}" if row.effect else name)
-
-
 def _paint(row: Row, text: str) -> str:
     return f'<font point-size="9" color="{COLOURS[effect_kind(row)]}"><b>{escape(text)}</b></font>'
 
@@ -390,7 +291,7 @@ def _wrap(text: str, width: int = WIDE_BOX_WIDTH, colour: str = "black") -> list
     return [f'<font point-size="9" color="{colour}">{escape(line)}</font>' for line in lines]
 
 
-def _format_cells(cells: Iterable[Iterable[str]], is_marked: bool = False) -> str:
+def format_cells(cells: Iterable[Iterable[str]], is_marked: bool = False) -> str:
     """Return one line of a box: cells side by side, each with its lines of text."""
     background = f' bgcolor="{MARKED}"' if is_marked else ""
     tags = (f'<td align="left"{background}>{_format_lines(lines)}</td>' for lines in cells)

@@ -10,16 +10,21 @@ import re
 import shutil
 import subprocess
 import sysconfig
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from hashlib import sha256
 from html import unescape
 from pathlib import Path
 
 from hacore.core.errors import HacoreError
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.table import Action, Fact, Row, State, Table
+from hacore.node.config.store_backends import EtcdBackend
 from hacore_lab.diagrams import dot
-from hacore_lab.diagrams.dot import GENERATED_NOTICE, MAX_ROWS_PER_DIAGRAM, STORIES, Story, group_states
+from hacore_lab.diagrams.dot import GENERATED_NOTICE, MAX_ROWS_PER_DIAGRAM, STORIES, group_states
 from hacore_lab.diagrams.named_guards import find_named_guards, format_guard
+from hacore_lab.diagrams.overview import draw_overview
+from hacore_lab.diagrams.time_axis import TIMING_TITLE, draw_timing
 from model_check.report.changed_rows import find_changes, find_new_names
 from model_check.report.svg_style import CHARACTER_WIDTH, FONTS
 
@@ -31,11 +36,9 @@ ROWS_INTRODUCTION = (
 
 
 def table_page(table: Table) -> str:
-    """One table's page: its theory, its picture, its rows state by state, and the words it uses."""
+    """One table's page: its overview, its theory, its rows state by state, and the words it uses."""
     name = table.name
-    lines = [HEADER, f"# The {name} table\n", table.theory.strip(), ""]
-    if f"{name}.main_path" in dot.dot_sources(table):
-        lines.append(f"![{name}: the main path]({name}.main_path.svg)\n")
+    lines = [HEADER, f"# The {name} table\n", f"![{name}: overview]({name}.svg)\n", table.theory.strip(), ""]
     marks = {state.name: " *(final)*" for state in table.states if state.final} | {table.initial: " *(initial)*"}
     states = (
         (
@@ -45,21 +48,23 @@ def table_page(table: Table) -> str:
         )
         for state in table.states
     )
-    lines += [f"![{name}]({name}.svg)\n", "## States\n", *markdown_table(("state", "", "is a phase of"), states)]
+    lines += ["## States\n", *markdown_table(("state", "", "is a phase of"), states)]
     lines += ["## Rows\n", ROWS_INTRODUCTION]
+    if len(table.rows) <= MAX_ROWS_PER_DIAGRAM:
+        lines.append(f"![{name}: all rows]({name}.rows.svg)\n")
     for shown, phases in group_states(table).items():
         lines += _rows_section(table, shown, phases)
     lines += _names_section(table)
     return "\n".join(lines)
 
 
-def index_page(tables: Iterable[Table], stories: Iterable[Story]) -> str:
-    """The page that lists all tables, and shows the stories."""
+def index_page(tables: Iterable[Table], pictures: Mapping[str, str]) -> str:
+    """The page that lists all tables, and shows ``pictures``, which has their titles by their paths."""
     rows = [(f"[{table.name}]({table.name}/README.md)", len(table.states), len(table.rows)) for table in tables]
     text = "The daemons decide everything by tables. Each page here is generated from one, and has its pictures.\n"
     listing = markdown_table(("table", "states", "rows"), rows)
-    pictures = (f"## {story.title}\n\n![{story.title}](stories/{story.name}.svg)\n" for story in stories)
-    return "\n".join((HEADER, "# Tables\n", text, *listing, *pictures))
+    sections = (f"## {title}\n\n![{title}]({path})\n" for path, title in pictures.items())
+    return "\n".join((HEADER, "# Tables\n", text, *listing, *sections))
 
 
 def _rows_section(table: Table, shown: str, states: Iterable[State]) -> Iterator[str]:
@@ -153,13 +158,21 @@ def expected_files(tables: Collection[Table]) -> dict[str, str]:
     files = {}
     for table in tables:
         files[f"{table.name}/README.md"] = table_page(table)
+        files[f"{table.name}/{table.name}.svg"] = draw_overview(table)
         files |= {f"{table.name}/{name}.svg": source for name, source in dot.dot_sources(table).items()}
     by_name = {table.name: table for table in tables}
     # The sentences of a story need not be true of a variant.
     rows = {row.id for table in tables if not find_changes(table) for row in table.rows}
     stories = [story for story in STORIES if all(row in rows for _, row, _ in story.steps)]
-    files |= {f"stories/{story.name}.svg": dot.story_source(story, by_name) for story in stories}
-    return {"README.md": index_page(tables, stories), **files}
+    titles = {}
+    if by_name == TABLES:
+        files["timing.svg"] = draw_timing(Timing.from_settings(EtcdBackend.timing))
+        titles["timing.svg"] = TIMING_TITLE
+    for story in stories:
+        path = f"stories/{story.name}.svg"
+        files[path] = dot.story_source(story, by_name)
+        titles[path] = story.title
+    return {"README.md": index_page(tables, titles), **files}
 
 
 def render_svg(source: str) -> str:

@@ -21,7 +21,6 @@ from hacore_lab.cli import protocol_commands
 from hacore_lab.diagrams.dot import (
     COLOURS,
     DECISION,
-    MAIN_PATH,
     MAX_ROWS_PER_DIAGRAM,
     STORIES,
     Story,
@@ -29,6 +28,7 @@ from hacore_lab.diagrams.dot import (
     effect_kind,
 )
 from hacore_lab.diagrams.named_guards import find_named_guards, format_guard
+from hacore_lab.diagrams.overview import draw_overview
 from hacore_lab.diagrams.render import expected_files, find_renderer, generate, render_svg, stale_files, table_page
 from model_check.report.changed_rows import find_changes
 from model_check.report.svg_style import MARKED
@@ -96,12 +96,12 @@ def test_diagrams_are_fresh() -> None:
 
 
 def test_empty_directory_lacks_everything(tmp_path: Path) -> None:
-    lacking = ["README.md: missing", "room/README.md: missing", "room/room.svg: missing"]
+    lacking = ["README.md: missing", "room/README.md: missing", "room/room.rows.svg: missing", "room/room.svg: missing"]
     assert stale_files([ROOM], tmp_path / "new") == lacking
     assert not (tmp_path / "new").exists()
 
 
-@pytest.mark.parametrize("name", ["README.md", "room/README.md", "room/room.svg"])
+@pytest.mark.parametrize("name", ["README.md", "room/README.md", "room/room.rows.svg", "room/room.svg"])
 def test_missing_file_is_found_and_made(diagrams_dir: Path, name: str) -> None:
     (diagrams_dir / name).unlink()
     assert stale_files([ROOM], diagrams_dir) == [f"{name}: missing"]
@@ -116,8 +116,8 @@ def test_picture_of_other_source_is_stale(diagrams_dir: Path) -> None:
 
 def test_files_of_a_changed_table_are_stale(diagrams_dir: Path) -> None:
     other = change_row(ROOM, 4, guard=HOT | RAIN)
-    assert stale_files([other], diagrams_dir) == ["room/README.md: stale", "room/room.svg: stale"]
-    assert generate([other], diagrams_dir) == [diagrams_dir / name for name in ("room/README.md", "room/room.svg")]
+    assert stale_files([other], diagrams_dir) == ["room/README.md: stale", "room/room.rows.svg: stale"]
+    assert generate([other], diagrams_dir) == [diagrams_dir / name for name in ("room/README.md", "room/room.rows.svg")]
     assert stale_files([other], diagrams_dir) == []
 
 
@@ -128,16 +128,17 @@ def test_foreign_files_and_pictures_by_another_renderer_are_kept(diagrams_dir: P
     (diagrams_dir / "photo.svg").write_bytes(b"\xff\xfe")
     assert stale_files([ROOM], diagrams_dir) == []
     assert generate([ROOM], diagrams_dir) == []
-    assert len(list(diagrams_dir.rglob("*.*"))) == 5
+    assert len(list(diagrams_dir.rglob("*.*"))) == 6
 
 
 def test_what_is_left_over_is_found_and_removed(diagrams_dir: Path) -> None:
     house = replace(ROOM, name="house", rows=tuple(replace(row, id=f"house.{row.id}") for row in ROOM.rows))
     generate([ROOM, house], diagrams_dir)
-    (diagrams_dir / "room.dot").write_text(dot_sources(ROOM)["room"])
+    (diagrams_dir / "room.dot").write_text(draw_overview(ROOM))
     assert stale_files([ROOM], diagrams_dir) == [
         "README.md: stale",
         "house/README.md: left over",
+        "house/house.rows.svg: left over",
         "house/house.svg: left over",
         "room.dot: left over",
     ]
@@ -199,9 +200,8 @@ def test_signs_of_a_picture() -> None:
         ("lrm/lrm.active", "active.renew_lock ! LIST_PEERS, RENEW_LOCK given LOCK_OWNED → active.lock_answered"),
         ("stories/failover", "! TAKE_AGENT_LOCK given TOKEN_CURRENT"),
         ("service/service.recovery", "! ASSIGN_FOUND_NODE"),
-        ("service/service.main_path", "! ASSIGN_FOUND_NODE"),
         ("lrm/lrm.active", "active.maintain if CAN_DRAIN → maintenance.working"),
-        ("takeover/takeover", "continue ! SWITCH_PEER_OFF → switched"),
+        ("takeover/takeover.held", "held.continue if STEP_DONE ! SWITCH_PEER_OFF → switched"),
     ],
 )
 def test_pictures_show_actions_conditions_and_named_guards(picture: str, text: str) -> None:
@@ -221,21 +221,6 @@ def test_guard_with_names_means_what_the_row_says(table: Table) -> None:
     names = {fact.name: fact for fact in table.facts} | find_named_guards(table.name) | {"always": ALWAYS}
     for row in table.rows:
         assert str(eval(format_guard(table, row.guard), names)) == str(row.guard)
-
-
-def test_overview_lists_all_exits_but_draws_few_arrows_to_a_state() -> None:
-    source = dot_sources(TABLES["service"])["service"]
-    assert {start for start, end in arrows_of(source) if end == "fence"} == {"started"}
-    assert "error lost → fence disabled → request_stop" in words_of(source)
-    assert "Some of these rows have no arrow" in words_of(source)
-    assert "no arrow" not in words_of(dot_sources(TABLES["lrm"])["lrm"])
-
-
-def test_takeover_shows_what_follows_its_decision() -> None:
-    table = TABLES["takeover"]
-    assert ("switched", "forced") in arrows_of(dot_sources(table)["takeover"])
-    without = table.replace_rows({"takeover.watching.force": ()})
-    assert ("switched", "forced") not in arrows_of(dot_sources(without)["takeover"])
 
 
 def test_changes_of_a_variant_are_named_and_marked() -> None:
@@ -272,23 +257,12 @@ def test_large_table_is_an_overview_and_details(tmp_path: Path) -> None:
     more = tuple(replace(ROOM.rows[0], id=f"room.shut.hot{number}") for number in range(MAX_ROWS_PER_DIAGRAM))
     large = replace(ROOM, rows=more + ROOM.rows)
     pictures = dot_sources(large)
-    assert list(pictures) == ["room", "room.shut", "room.open"]
-    assert "hot7" not in pictures["room"]
+    assert list(pictures) == ["room.shut", "room.open"]
+    assert "hot7" not in draw_overview(large)
     assert '"opening to open" [label=open color="#777777"' in pictures["room.shut"]
     assert "opening" not in pictures["room.open"]
     generate([large], tmp_path)
     assert 'xlink:href="room.shut.svg"' in (tmp_path / "room/room.svg").read_text()
-
-
-def test_main_path_has_only_its_rows_and_follows_the_table() -> None:
-    table = TABLES["service"]
-    source = dot_sources(table)["service.main_path"]
-    assert {row.id for row in table.rows if f"<b>{caption_of(table, row)}</b>" in source} == set(MAIN_PATH)
-    assert "fence -> recovery" in source
-    assert "freeze" not in source
-    changed = change_row(table, table.rows.index(table.by_id["service.fence.fenced"]), target="freeze")
-    assert 'fence -> "fence to freeze"' in dot_sources(changed)["service.main_path"]
-    assert "(service.main_path.svg)" in table_page(table)
 
 
 def test_bar_in_a_guard_does_not_end_its_cell() -> None:
@@ -344,7 +318,7 @@ def shape_extent(shape: ElementTree.Element) -> tuple[float, float]:
     return min(numbers[::2]), max(numbers[::2])
 
 
-@pytest.mark.parametrize("path", sorted(ROOT.glob("diagrams/*/*.svg")), ids=lambda path: path.stem)
+@pytest.mark.parametrize("path", sorted(ROOT.glob("diagrams/**/*.svg")), ids=lambda path: path.stem)
 def test_text_is_whole_and_stays_in_its_box_and_apart_from_other_text(path: Path) -> None:
     svg = ElementTree.parse(path).getroot()
     assert svg.attrib["font-family"].endswith("monospace")
@@ -363,7 +337,7 @@ def test_text_is_whole_and_stays_in_its_box_and_apart_from_other_text(path: Path
 
 
 @pytest.mark.parametrize(
-    "path", sorted([*ROOT.glob("diagrams/*/*.svg"), *ROOT.glob("docs/*.svg")]), ids=lambda path: path.stem
+    "path", sorted([*ROOT.glob("diagrams/**/*.svg"), *ROOT.glob("docs/*.svg")]), ids=lambda path: path.stem
 )
 def test_no_text_is_under_9_pixels_at_a_width_of_880(path: Path) -> None:
     svg = path.read_text()
@@ -374,7 +348,7 @@ def test_no_text_is_under_9_pixels_at_a_width_of_880(path: Path) -> None:
 
 
 def test_svg_names_its_source_and_not_its_renderer(diagrams_dir: Path) -> None:
-    svg = (diagrams_dir / "room/room.svg").read_text()
+    svg = (diagrams_dir / "room/room.rows.svg").read_text()
     assert svg.startswith("<!-- Generated from hacore/core/protocol")
     assert "raphviz" not in svg
     assert "if HOT | RAIN" in set(texts_of(svg))
@@ -421,7 +395,7 @@ def test_command_draws_and_checks(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(protocol_commands, "TABLES", {"room": ROOM})
     monkeypatch.chdir(tmp_path)
     first = invoke(main, DIAGRAM)
-    assert (first.exit_code, len(first.output.splitlines())) == (0, 3)
+    assert (first.exit_code, len(first.output.splitlines())) == (0, 4)
     assert invoke(main, DIAGRAM).output == "all files are up to date\n"
     assert invoke(main, [*DIAGRAM, "--check"]).exit_code == 0
     Path("diagrams/room/README.md").unlink()
@@ -440,7 +414,7 @@ def test_command_draws_only_the_changed_tables_of_an_export(tmp_path: Path, monk
     Path("diagrams.json").write_text(export.replace(str(node_table.DRAINED), "LRM_MAINTENANCE"))
     assert invoke(main, [*DIAGRAM, "--tables", "diagrams.json"]).exit_code == 0
     assert {path.name for path in tmp_path.iterdir()} == {"diagrams.json", "diagrams-diagrams"}
-    assert {path.stem for path in tmp_path.glob("*/**/*.*")} == {"README", "node"}
+    assert {path.stem for path in tmp_path.glob("*/**/*.*")} == {"README", "node", "node.rows"}
     assert "**changed guard**" in Path("diagrams-diagrams/node/README.md").read_text()
 
 
