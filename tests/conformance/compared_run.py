@@ -124,8 +124,8 @@ class Monitors:
         if isinstance(answer, Committed):
             self.run.written_s[answer.revision] = self.run.sim.unskipped_s
             after = self.run.read_store()
-        is_only_for_records = process and process.kind == "lrm" and request.writes.keys() - {HOLDS} == {OWNERS}
-        if not is_only_for_records and (monitor := self.by_process.get(process)):  # the model has no owner records
+        is_only_for_records = process and process.kind == "lrm" and set() < request.writes.keys() <= {HOLDS, OWNERS}
+        if not is_only_for_records and (monitor := self.by_process.get(process)):  # the model has no such records
             monitor.on_transaction(request, before, after)
         return answer
 

@@ -19,6 +19,10 @@ def _waits_only_for_the_interlock(found: Disagreement) -> bool:
     return not (lrm.services.running or lrm.interlock.may_close)
 
 
+def _is_freeze_unread(found: Disagreement) -> bool:
+    return found.get("state") == "freeze" != found.monitor.read.values["state"][found.binding["s"],]
+
+
 def _is_only_part_stopped(found: Disagreement) -> bool:
     is_group = found.monitor.machine.supervisor.service.is_group
     return not is_group and found.get("part") in {"stopping", "stopped"}
@@ -35,7 +39,7 @@ DIFFERENCES = (
         lambda found: found.monitor.machine.jobs.chosen_job.is_target_overdue,
     ),
     Difference(
-        r"lrm\.\w+\.stop needs node_of, .*|lrm\.STOP_(READY|DUE) is True",
+        r"lrm\.\w+\.stop( \(policy \w+\))? needs node_of, .*|lrm\.STOP_(READY|DUE) is True",
         "A shutdown also stops a service that is moving to the node. In the model, the end of the node does.",
         _has_arriving_service,
     ),
@@ -54,6 +58,11 @@ DIFFERENCES = (
         r"collect (\w+): outcome is none, not \1",
         "An LRM does not publish an outcome a second time. The model does, which changes no document.",
         lambda found: found.claim.endswith(found.get("published_outcome")),
+    ),
+    Difference(
+        r"lrm\.\w+\.publish: published_outcome is none, not success",
+        "A publication does not answer a freeze that has overtaken it. In the model, it then comes before that freeze.",
+        _is_freeze_unread,
     ),
     Difference(
         r"lrm\.wait\.stop \(pending\): (worker is begin, not none|worker_job is halt, not start)",

@@ -10,7 +10,7 @@ from hacore.core.documents.document_keys import STATUS, lrm_key
 from hacore.core.protocol.job_requests import CollectOutcomes, EndOrphans, Job, KillServices, Outcome, Purpose, Spawn
 from hacore.core.protocol.requests import Request
 from hacore.core.protocol.round_requests import RowFired
-from hacore.core.protocol.store_requests import Read
+from hacore.core.protocol.store_requests import Read, Transact
 from hacore.core.protocol.tables import lrm_table as protocol
 from hacore.core.protocol.tables import worker_table
 from hacore.core.protocol.watchdog_requests import (
@@ -179,8 +179,11 @@ class LrmMonitor(Monitor):
         return self.binding if CHOICES.isdisjoint(step.row.do) else {"n": self.n, "s": self.machine.jobs.chosen_job.sid}
 
     def compare_results(self, step: Step) -> None:
-        if step.row.effect in LOCK_REQUESTS:
+        if step.row.effect in LOCK_REQUESTS and step.find(Transact)[0]:
             step.state = step.state.change(self._map_peers(step))
+        elif step.row.effect in LOCK_REQUESTS:  # a request that was never sent lists no peer
+            nobody: Values = {"joined": {(m,): False for m in self.run.sim.nodes}}
+            step.state = step.state.change(nobody | place((), grace_due=False))
         if protocol.CHOOSE_JOB in step.row.do:  # the model allows any subset of the due jobs
             chosen = self._get_chosen_jobs()
             step.state = step.state.change(
