@@ -13,6 +13,7 @@ from hacore.core.documents.power_cuts import PowerCut, find_cut_level, power_cut
 from hacore.core.documents.progress import read_progress
 from hacore.core.documents.unowned import has_other_starter
 from hacore.core.manager.round_state import RoundState
+from hacore.core.manager.start_order import find_dependents, start_orders_of
 from hacore.core.protocol.heartbeats import heartbeat_key, is_switched_off
 from hacore.core.protocol.table import Action, Fact
 from hacore.core.protocol.tables import node_table
@@ -52,11 +53,22 @@ def _is_being_fenced(case: PowerStep) -> bool:
 
 
 def _is_failover_done(case: PowerStep) -> bool:
+    if _is_being_fenced(case):
+        return False
+    blocked = _find_blocked(case)
     records = case.round_state.records
-    return not (_is_being_fenced(case) or any(_is_on_its_way(case, sid, records[sid]) for sid in records))
+    return not any(_is_on_its_way(case, sid, records[sid], is_blocked=sid in blocked) for sid in records)
 
 
-def _is_on_its_way(case: PowerStep, sid: str, record: ServiceRecord) -> bool:
+def _find_blocked(case: PowerStep) -> set[str]:
+    """Return the services that start after one which may need this very machine."""
+    dependents = find_dependents(start_orders_of(case.round_state.snapshot))
+    records = case.round_state.records
+    stranded = (sid for sid, record in records.items() if record.node == case.node or record.has_failed_starts)
+    return {dependent for sid in stranded for dependent in dependents.get(sid, ())}
+
+
+def _is_on_its_way(case: PowerStep, sid: str, record: ServiceRecord, *, is_blocked: bool) -> bool:
     """Whether the service has yet to leave the node, or to start on another one."""
     round_state = case.round_state
     if sid not in round_state.resources:
@@ -65,8 +77,9 @@ def _is_on_its_way(case: PowerStep, sid: str, record: ServiceRecord) -> bool:
         return record.state not in {*NOT_RUNNING_STATES, "new"}
     if case.node not in record.released_by or record.state not in {"new", "started"} or record.has_failed_starts:
         return False
-    # A start that does not even begin may be ordered after a service that only this machine can run.
-    return case.node not in round_state.observations.overdue or round_state.has_slow_start(sid)
+    # A start that does not even begin may wait for something else that only this machine has.
+    is_expected = not is_blocked and case.node not in round_state.observations.overdue
+    return is_expected or round_state.has_slow_start(sid)
 
 
 def _was_switched_on_today(case: PowerStep) -> bool:

@@ -10,6 +10,7 @@ from hacore.core.documents.lrm_status import CopyReport
 from hacore.core.documents.node_reports import AUTOSTART_REPORT, BOOT_STARTERS_REPORT, COPIES_REPORT, Autostart, Lack
 from hacore.core.documents.power_cuts import power_cut_key
 from hacore.core.documents.resources import Resource
+from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.settings_document import NEW_CLUSTER_SETTINGS
 from hacore.core.findings.codes import WarningCode
 from hacore.core.manager.power_steps import POWER_ON_INTERVAL_S
@@ -80,6 +81,25 @@ def test_machine_is_switched_on_if_its_service_can_run_nowhere_else() -> None:
     cluster.lose_victim()
     cluster.wait_for_return()
     cluster.wait_for_node(cluster.sid, cluster.victim, 30)
+
+
+@pytest.mark.parametrize("obstacle", ["failed start", "rule"])
+def test_dependents_of_a_service_that_needs_the_machine_do_not_delay_the_power_on(obstacle):
+    cluster = FencedCluster()
+    second, third = (sid for sid in cluster.sids if sid != cluster.sid)
+    for sid in (second, third):
+        cluster.give_command(f"migrate {sid} {cluster.victim}")
+        cluster.wait_for_node(sid, cluster.victim, 60)
+    rules = {"a": StartOrder([second], [cluster.sid], restart=True), "b": StartOrder([third], [second])}
+    if obstacle == "rule":
+        rules["pinned"] = pin(cluster.sid, cluster.victim)
+    else:
+        for node in cluster.nodes.keys() - {cluster.victim}:
+            cluster.inject(node, cluster.sid, "start", "fails")
+    cluster.set_rules(**rules)
+    cluster.lose_victim()
+    cluster.wait_for_return()
+    cluster.wait_for_all(120)
 
 
 def test_limit_of_one_per_day_outlasts_a_boot_of_all_nodes() -> None:
