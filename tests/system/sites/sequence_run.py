@@ -14,7 +14,7 @@ from tests.system.sites.cells import check_data
 from tests.system.sites.manager import shows_running
 from tests.system.sites.namespace_site import NamespaceSite
 from tests.system.sites.results import Failure, KnownFailure, Result
-from tests.system.sites.sequences import COMMANDS, ROLES, WATCHDOG_S, Step, may_need_person
+from tests.system.sites.sequences import COMMANDS, ROLES, WATCHDOG_S, Step, causes_reset, may_need_person
 from tests.system.sites.steps import ACTIONS
 from tests.system.sites.watch import StatusWatch, poll
 
@@ -92,6 +92,8 @@ class _SequenceRun:
 
     def _await_steps(self, passing: Sequence[Future[None]]) -> None:
         self._sleep_until(max(step.at_s + (step.duration_s or 1.0) for step in self._steps))
+        for step in filter(causes_reset, self._steps):  # until then, the site seems whole
+            self._sleep_until(step.at_s + WATCHDOG_S)
         wait(passing, UNDO_WAIT_S)
 
     def _judge_unrepaired(self) -> None:

@@ -82,9 +82,13 @@ def may_need_person(steps: Sequence[Step], node_count: int) -> bool:
 
 
 def _ends_store(step: Step) -> bool:
-    """Whether the step takes its machine's member of etcd away, by itself or by a reset that safety demands."""
-    is_reset = step.action == "kill_node" or (step.action == "freeze_lrm" and (step.duration_s or 0) >= WATCHDOG_S)
-    return is_reset or step.action in STORE_LOSSES
+    """Whether the step takes its machine's member of etcd away."""
+    return causes_reset(step) or step.action in STORE_LOSSES
+
+
+def causes_reset(step: Step) -> bool:
+    """Whether safety demands a reset of the step's machine, which may come after the step has ended."""
+    return step.action == "kill_node" or (step.action == "freeze_lrm" and (step.duration_s or 0) >= WATCHDOG_S)
 
 
 def shrink(steps: Sequence[Step], fails: Callable[[Sequence[Step]], bool]) -> list[Step]:
