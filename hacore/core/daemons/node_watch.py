@@ -97,14 +97,14 @@ class NodeWatch:
         self._last_outage_s = -inf
         """The beginning of the last round whose heartbeat was not written."""
         self._unwritten_since_s = inf
-        """The beginning of the first such round in a row; infinite if the last heartbeat was written."""
+        """The beginning of the first such round in a row; infinite once the nodes were observed after the last."""
+        self._is_store_writable = True
         self._old_heartbeats: dict[str, int] = {}
 
     def count_outage(self, round_start_s: float) -> None:
         """Leave the last round out of the nodes' silence, if its heartbeat was not written."""
-        if self.outage_since_s is None:
-            self._unwritten_since_s = inf
-        else:
+        self._is_store_writable = self.outage_since_s is None
+        if self.outage_since_s is not None:
             self._unwritten_since_s = min(self._unwritten_since_s, self.outage_since_s)
             self.tracker.record_outage(self.outage_since_s, round_start_s)
             self._last_outage_s = self.outage_since_s
@@ -122,6 +122,8 @@ class NodeWatch:
         self.tracker.observe(snapshot, keys, now_s)
         if now_s - self._unwritten_since_s > timing.offline_s:
             self._old_heartbeats = {node: snapshot[heartbeat_key(node)].revision for node in sorted(nodes)}
+        if self._is_store_writable:  # the store may have returned between a failed read and the heartbeat after it
+            self._unwritten_since_s = inf
         silent_s = {node: self._measure_silence_s(node, now_s) for node in nodes}
         departed = frozenset(node for node in nodes if has_departed(snapshot, node))
         found_off = self.power.find_off(snapshot, now_s)

@@ -282,6 +282,24 @@ def test_report_from_before_an_outage_of_the_store_does_not_count(outage_s: floa
     assert cluster.show(sid).running
 
 
+def test_outage_counts_if_the_store_returns_between_a_read_and_a_heartbeat():
+    cluster, sid, node = start_with_idle_master()
+    cluster.lose_store()
+    cluster.power_off(node)
+    cluster.run(35)
+
+    def regain_store(process, _):
+        if process.kind == "crm":
+            cluster.regain_store(process.node.name)
+
+    cluster.on_request(Transact, regain_store)
+    cluster.wait_until(10, lambda: not any(other.store_fails for other in cluster.nodes.values() if other.powered))
+    cluster.run(FIRST_ROUND_S)
+
+    assert cluster.status["nodes"][node] == "online"
+    assert cluster.show(sid).observed == "unknown"
+
+
 def test_report_counts_again_with_the_first_heartbeat_after_an_outage() -> None:
     """That needs no decision of the master, which may be of an older release by then."""
     cluster, sid, node = start_with_idle_master()
