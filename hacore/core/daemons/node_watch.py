@@ -97,18 +97,21 @@ class NodeWatch:
         self._last_outage_s = -inf
         """The beginning of the last round whose heartbeat was not written."""
         self._unwritten_since_s = inf
-        """The beginning of the first such round in a row; infinite once the nodes were observed after the last."""
-        self._is_store_writable = True
+        """The beginning of the first such round in a row; infinite if the last heartbeat was written."""
+        self._is_outage_observed = True
+        """Whether a read has followed the last such round. The store may return between a read and a heartbeat."""
         self._old_heartbeats: dict[str, int] = {}
 
     def count_outage(self, round_start_s: float) -> None:
         """Leave the last round out of the nodes' silence, if its heartbeat was not written."""
-        self._is_store_writable = self.outage_since_s is None
         if self.outage_since_s is not None:
+            self._is_outage_observed = False
             self._unwritten_since_s = min(self._unwritten_since_s, self.outage_since_s)
             self.tracker.record_outage(self.outage_since_s, round_start_s)
             self._last_outage_s = self.outage_since_s
             self.outage_since_s = None
+        elif self._is_outage_observed:
+            self._unwritten_since_s = inf
 
     def observe(
         self, snapshot: Snapshot, rules: CompiledRules, now_s: float, has_expired: Callable[[str], bool]
@@ -120,10 +123,9 @@ class NodeWatch:
         nodes = set(node_names_of(snapshot)) | set(status.nodes)
         keys = [MANAGER_LOCK_KEY, *map(agent_lock_key, nodes), *map(heartbeat_key, nodes)]
         self.tracker.observe(snapshot, keys, now_s)
+        self._is_outage_observed = True
         if now_s - self._unwritten_since_s > timing.offline_s:
             self._old_heartbeats = {node: snapshot[heartbeat_key(node)].revision for node in sorted(nodes)}
-        if self._is_store_writable:  # the store may have returned between a failed read and the heartbeat after it
-            self._unwritten_since_s = inf
         silent_s = {node: self._measure_silence_s(node, now_s) for node in nodes}
         departed = frozenset(node for node in nodes if has_departed(snapshot, node))
         found_off = self.power.find_off(snapshot, now_s)
