@@ -91,6 +91,15 @@ def extend_lease(cluster: ComparedCluster) -> None:
     cluster.await_event("service_recovered")
 
 
+def list_returning_peer(cluster: ComparedCluster) -> None:
+    sim = cluster.sim
+    sim.power_off("n3", "power")
+    cluster.wait_until(30, lambda: sim.store[LOCK].value["peers"] == ["n1", "n2"])
+    sim.boot("n3")
+    cluster.wait_until(30, lambda: "n3" in sim.store[LOCK].value["peers"])
+    sim.run(1)
+
+
 def update_lrm(cluster: ComparedCluster) -> None:
     cluster.restart_lrm()
     cluster.await_state("started")
@@ -301,6 +310,14 @@ def remove_last_service(cluster: ComparedCluster) -> None:
     cluster.await_event("lock_released_idle")
 
 
+def remove_service_during_its_stop(cluster: ComparedCluster) -> None:
+    cluster.inject("n1", SID, "stop", "hangs")
+    cluster.request(SID, "stopped")
+    cluster.await_event("service_stopping")
+    cluster.configure(SID, None)
+    cluster.sim.run(5)
+
+
 def delay_lock_request(cluster: ComparedCluster) -> None:
     """The request of a restarted LRM arrives when its lock is held for fencing."""
     cluster.sim.kill(cluster.get_daemon("n1", "lrm"))
@@ -464,6 +481,7 @@ def retry_stop_of_dependent(cluster: ComparedCluster) -> None:
 SCENARIOS = (
     cut_off_node,
     extend_lease,
+    list_returning_peer,
     update_lrm,
     relocate_service,
     move_after_failed_restart,
@@ -488,6 +506,7 @@ SCENARIOS = (
     recover_locked_service,
     start_many_services,
     remove_last_service,
+    remove_service_during_its_stop,
     delay_lock_request,
     renew_during_fencing,
     renew_after_power_off,

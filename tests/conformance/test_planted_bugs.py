@@ -23,7 +23,6 @@ from hacore.core.protocol.tables import FENCED, service_table, worker_table
 from hacore.core.supervision.part_machine import PartMachine
 from hacore.interlock.expiry import ChangeTracker
 from hacore.interlock.extension import LeaseExtension
-from hacore.interlock.lease import Lease
 from hacore.interlock.master_interlock import MasterInterlock
 from hacore.interlock.multiplexer import WatchdogMux
 from hacore.interlock.node_interlock import NodeInterlock
@@ -125,7 +124,11 @@ BUGS = {
         NodeInterlock.hold_lock, "lock_ttl_s", "watchdog_s", "take_lock: lock_expiry is", scenarios.cut_off_node
     ),
     "peers of an unanswered renewal are not asked": PlantedBug(
-        Lease.write, "include(lock.peers", "include(()", "needed is False, not True"
+        LeaseExtension.include,
+        "self.needed | listed",
+        "self.needed",
+        "needed is False, not True",
+        scenarios.list_returning_peer,
     ),
     "fencing ignores a renewal": PlantedBug(
         Crm._agent_lock_revision,
