@@ -23,7 +23,7 @@ class Outline(NamedTuple):
 
     title: str
     states: str
-    """From left to right. Those in brackets lie beside the main path; the others are on it, and may occur twice."""
+    """From left to right. Those in brackets are off the main path; the others are on it, and may occur twice."""
 
 
 OUTLINES = {

@@ -182,8 +182,8 @@ class LrmMonitor(Monitor):
         if step.row.effect in LOCK_REQUESTS and step.find(Transact)[0]:
             step.state = step.state.change(self._map_peers(step))
         elif step.row.effect in LOCK_REQUESTS:  # a request that was never sent lists no peer
-            nobody: Values = {"joined": {(m,): False for m in self.run.sim.nodes}}
-            step.state = step.state.change(nobody | place((), grace_due=False))
+            no_peers: Values = {"joined": {(m,): False for m in self.run.sim.nodes}}
+            step.state = step.state.change(no_peers | place((), grace_due=False))
         if protocol.CHOOSE_JOB in step.row.do:  # the model allows any subset of the due jobs
             chosen = self._get_chosen_jobs()
             step.state = step.state.change(
