@@ -31,7 +31,7 @@ def check_liveness(prop: LivenessProperty, tables: Mapping[str, Table], results:
         figures = {"distinct states": exploration.distinct, "fair groups": len(search.fairness)}
         check = Check("liveness", prop.name, sentence, figures={**figures, **config_figures(prop.config)})
         if not stall:
-            return check.judge(Verdict.BROKEN, "" if all(exploration.seen) else "its precondition never holds")
+            return check.judge(Verdict.LIVENESS, "" if all(exploration.seen) else "its precondition never holds")
         ends = "" if stall.cycle else ": the run ends in a state in which nothing happens"
         return check.judge(Verdict.LIVENESS, f"{prop.name} does not hold{ends}", narrate(stall, search.ground, tables))
 

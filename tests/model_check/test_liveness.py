@@ -49,7 +49,7 @@ def test_description_lists_the_assumptions() -> None:
 
 def test_property_whose_precondition_never_holds_fails_the_check() -> None:
     check = check_liveness(FAILED_IS_RECOVERED, remove_rows("lrm.wait.needed"))
-    assert (check.verdict, check.problem) == (Verdict.BROKEN, "its precondition never holds")
+    assert (check.verdict, check.problem) == (Verdict.LIVENESS, "its precondition never holds")
 
 
 @pytest.mark.thorough
