@@ -66,7 +66,7 @@ def mark_steps(steps: Sequence[Step], tables: Mapping[str, Table], old: Mapping[
         for version in (tables, old or TABLES):
             passed = (row for row in _list_earlier_rows(step.fired, version) if row in unused)
             marks |= {row: f"{changes[row]}; does not fire here" for row in passed}
-        marked.append(replace(step, marks=marks, is_routine=step.is_routine and not marks))
+        marked.append(replace(step, marks=marks, is_routine=False, is_ordinary=False) if marks else step)
     return marked
 
 

@@ -128,6 +128,9 @@ def format_violation(violation: Violation) -> Iterator[str]:
     width = min(
         MAX_NAME_WIDTH, max((len(step_title(step)) for step in (*violation.steps, *violation.cycle)), default=0)
     )
+    if violation.folded:
+        numbers = f"1-{violation.folded}"
+        yield from _wrap(f"{numbers:>7}  ", violation.start)
     for step in violation.steps:
         yield from _format_step(step, " ", width)
     if violation.cycle:

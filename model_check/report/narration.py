@@ -13,13 +13,14 @@ from dataclasses import replace
 from hacore.core.protocol import properties
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Fact, Row, Table
-from hacore.core.protocol.tables import service_table
 from model_check.language.ground import GroundModel
 from model_check.language.model import Action, Field
 from model_check.language.state_encoding import Instance
-from model_check.models.fields import PLANNED_TABLES
+from model_check.models.fields import PLANNED_TABLES, ClusterModel
+from model_check.report.causes import Situation, as_clause, describe_fact
 from model_check.report.changed_rows import mark_steps
 from model_check.report.lanes import assign_lanes
+from model_check.report.ordinary_start import START_STEPS, summarise_start
 from model_check.report.outcome import Step, Violation
 from model_check.variant import as_variant
 
@@ -56,7 +57,7 @@ EFFECTS = {
         "unflushed": "leaves the writes of service {1} unflushed",
         "none": "flushes the writes of service {1}",
     },
-    "job_pending": {"True": "chooses a job for service {1}"},
+    "job_pending": {"True": "chooses a job to {next_job} service {1}"},
     "worker": {"begin": "spawns a worker to {job} service {1}"},
     "manager_lock_owner": {"None": "releases the manager lock", "*": "takes the manager lock and becomes master"},
     "state": {"*": "changes service {0} from {old} to {new}"},
@@ -145,14 +146,18 @@ def narrate(
 ) -> Violation:
     """Add sentences, a legend and the consequence to a run from the initial state. ``old``: in a rolling upgrade."""
     instances = {instance.name: instance for instance in ground.instances}
-    state = {place: str(value) for place, value in ground.decode(ground.initial).items()}
-    steps = []
+    has_defects = isinstance(ground.model, ClusterModel) and ground.model.config.defects
+    situation = Situation(ground.decode(ground.initial), has_defects=has_defects)
+    steps, actions = [], []
     for step in (*violation.steps, *violation.cycle):
-        state |= {place: new for place, (_, new) in step.changes.items()}
         instance = instances.get(step.name) or instances[step.name.rpartition(", ")[0]]  # without its version
+        situation.advance(step, instance)
+        actions.append((instance.action.name, instance.binding))
         version = old if old and step.name.endswith(", old") else tables
-        steps.append(assign_lanes(_describe_step(step, instance, version, state), instance.binding, version))
+        steps.append(assign_lanes(_describe_step(step, instance, version, situation), instance.binding, version))
     steps = mark_steps(steps, tables, old)
+    ordinary, start = summarise_start(steps[: len(violation.steps)], actions)
+    steps[ordinary:] = (replace(step, is_ordinary=False) for step in steps[ordinary:])
     fields = {slot.field.name: slot.field for slot in ground.variable_slots}
     own_sentences = {invariant.name: invariant.sentence for invariant in as_variant(tables).invariants}
     return replace(
@@ -162,24 +167,27 @@ def narrate(
         cycle=tuple(steps[len(violation.steps) :]),
         legend={_legend_key(fields[name]): fields[name].sentence for name in _changed_fields(steps)},
         consequence=CONSEQUENCES.get(violation.property, violation.consequence),
+        start=start,
     )
 
 
 def abridge(violation: Violation) -> Violation:
-    """Leave out the routine steps before the last one, and the fields that the sentences do not mention."""
+    """Fold the ordinary start. In the cluster's model, also leave out what the reader can do without."""
     cluster_fields = EFFECTS.keys() - {"runs"}  # the separate models have a field of that name, too
-    if cluster_fields.isdisjoint(map(_field_name, violation.legend)):
-        return violation
-
-    def shorten(step: Step) -> Step:
-        changes = {place: change for place, change in step.changes.items() if _field_name(place) in EFFECTS}
-        return replace(step, changes=changes or dict(list(step.changes.items())[:1]))
-
-    steps = tuple(shorten(step) for step in violation.steps if not step.is_routine or step is violation.steps[-1])
-    cycle = tuple(map(shorten, violation.cycle))
+    steps, cycle = tuple(step for step in violation.steps if not step.is_ordinary), violation.cycle
+    folded = len(violation.steps) - len(steps)
+    if not cluster_fields.isdisjoint(map(_field_name, violation.legend)):
+        steps = tuple(_shorten(step) for step in steps if not step.is_routine or step is steps[-1])
+        cycle = tuple(map(_shorten, cycle))
     shown = _changed_fields((*steps, *cycle))
     legend = {key: sentence for key, sentence in violation.legend.items() if _field_name(key) in shown}
-    return replace(violation, steps=steps, cycle=cycle, legend=legend)
+    return replace(violation, steps=steps, cycle=cycle, legend=legend, folded=violation.folded + folded)
+
+
+def _shorten(step: Step) -> Step:
+    """Leave out the fields that the step's sentence does not mention."""
+    changes = {place: change for place, change in step.changes.items() if _field_name(place) in EFFECTS}
+    return replace(step, changes=changes or dict(list(step.changes.items())[:1]))
 
 
 def _field_name(place: str) -> str:
@@ -194,30 +202,38 @@ def _legend_key(field: Field) -> str:
     return f"{field.name}[{','.join(domain.name.lower() for domain in field.domains)}]" if field.domains else field.name
 
 
-def _describe_step(step: Step, instance: Instance, tables: Mapping[str, Table], state: Mapping[str, str]) -> Step:
-    """Return the step with its sentence. ``state``: the values after the step."""
+def _describe_step(step: Step, instance: Instance, tables: Mapping[str, Table], situation: Situation) -> Step:
+    """Return the step with its sentence. ``situation``: the one after the step."""
     action, binding = instance.action, instance.binding
     rows = {row.id: row for table in tables.values() for row in table.rows}
     if step.row not in rows:
-        return replace(step, sentence=f"{_describe_event(action, binding)}.")
-    row, effects = rows[step.row], list(_describe_effects(step, state))
+        sentence = f"{_describe_event(action, binding, situation)}."
+        return replace(step, sentence=sentence, is_ordinary=action.name in START_STEPS)
+    row, effects = rows[step.row], list(_describe_effects(step, situation.values))
     fired = [row, *(rows[tag] for tag in sorted(action.tags) if tag in rows)]
     notes = [sentence for mark, sentence in CALL_FAULTS.items() if mark in action.name]
     _, planned = step.changes.get(f"plan[{binding.get('m')}]", ("", ""))
     if planned.startswith(PLANNED_TABLES):
         fired.append(rows[planned])
-        effects.append(_describe_decision(rows[planned], binding))
-        notes += _describe_false_suspicion(rows[planned], binding, state)
+        effects.append(_describe_decision(rows[planned], binding, situation))
     notes += (sentence for fired_row in fired for sentence in _describe_edits(fired_row))
     actor = ACTORS[row.id.partition(".")[0]].format_map(binding)
-    sentence = f"{actor} {' and '.join(effects) or _describe_row(row)}."
+    sentence = f"{actor} {' and '.join(effects) or _describe_row(row, binding, situation)}."
     named = (word for word in action.name.split() if word in rows)
     ids = tuple(dict.fromkeys((*(fired_row.id for fired_row in fired), *named)))
-    return replace(step, sentence=" ".join((sentence, *notes)), is_routine=not effects and not notes, fired=ids)
+    return replace(
+        step,
+        sentence=" ".join((sentence, *notes)),
+        is_routine=not effects and not notes,
+        is_ordinary=action.name in START_STEPS and not notes,
+        fired=ids,
+    )
 
 
-def _describe_event(action: Action, binding: Mapping[str, int]) -> str:
+def _describe_event(action: Action, binding: Mapping[str, int], situation: Situation) -> str:
     name = action.name
+    if name == "world.node_is_cut_off" and situation.has_defects:
+        return f"Node {binding['n']} gets a defect, but still reaches the store"
     if name in EVENTS:
         return EVENTS[name].format_map(binding)
     nouns = {param.args[0]: param.domain.name.lower() for param in action.params} | PARAMETER_NOUNS
@@ -230,24 +246,20 @@ def _describe_effects(step: Step, state: Mapping[str, str]) -> Iterator[str]:
         phrases, indices = EFFECTS.get(_field_name(place), {}), re.findall(r"\d+", place)
         if phrase := phrases.get(new, phrases.get("*")):
             job = state.get(f"worker_job[{','.join(indices)}]", "start")
-            yield phrase.format(*indices, old=old, new=new, job=job)
+            next_job = state.get(f"job_kind[{','.join(indices)}]", "start")
+            yield phrase.format(*indices, old=old, new=new, job=job, next_job=next_job)
 
 
-def _describe_row(row: Row) -> str:
+def _describe_row(row: Row, binding: Mapping[str, int], situation: Situation) -> str:
     if row.effect:
-        return f"attempts to {_as_clause(row.effect.sentence).partition(';')[0]}"
-    return f"{'stays in' if row.target == row.state else 'enters'} state {row.target}{_describe_reason(row)}"
+        return f"attempts to {as_clause(row.effect.sentence).partition(';')[0]}"
+    verb = "stays in" if row.target == row.state else "enters"
+    return f"{verb} state {row.target}{_describe_reason(row, binding, situation)}"
 
 
-def _describe_decision(row: Row, binding: Mapping[str, int]) -> str:
+def _describe_decision(row: Row, binding: Mapping[str, int], situation: Situation) -> str:
     subject = next((f"{PARAMETER_NOUNS[key]} {binding[key]}" for key in "sn" if key in binding), "the cluster")
-    return f"decides on state {row.target} for {subject}{_describe_reason(row)}"
-
-
-def _describe_false_suspicion(row: Row, binding: Mapping[str, int], state: Mapping[str, str]) -> Iterator[str]:
-    node = state.get(f"node_of[{binding.get('s')}]", "0")
-    if row.target == "fence" and row.guard == service_table.NODE_LOST and state.get(f"armed[{node}]") == "True":
-        yield f"Node {node} is alive, but its heartbeat is late, so the master considers it lost."
+    return f"decides on state {row.target} for {subject}{_describe_reason(row, binding, situation)}"
 
 
 def _describe_edits(row: Row) -> Iterator[str]:
@@ -257,7 +269,8 @@ def _describe_edits(row: Row) -> Iterator[str]:
         yield f"CHANGED: hacore has no row {row.id}."
         return
     if row.guard != own.guard:
-        meaning = f" ({_as_clause(own.guard.sentence)})" if isinstance(own.guard, Fact) else ""
+        clause = describe_fact(own.guard) if isinstance(own.guard, Fact) else ""
+        meaning = f" ({clause})" if clause else ""
         yield f"CHANGED: the guard of {row.id} is {row.guard} instead of {own.guard}{meaning}."
     if row.target != own.target:
         yield f"CHANGED: {row.id} leads to {row.target} instead of {own.target}."
@@ -267,10 +280,6 @@ def _describe_edits(row: Row) -> Iterator[str]:
             yield f"CHANGED: {row.id} {verb} {edited} instead of {original}."
 
 
-def _describe_reason(row: Row) -> str:
-    """Return the meaning of a guard that is a single fact. Longer guards are easier to read in the table."""
-    return f", because {_as_clause(row.guard.sentence)}" if isinstance(row.guard, Fact) else ""
-
-
-def _as_clause(sentence: str) -> str:
-    return sentence[:1].lower() + sentence[1:].rstrip(".")
+def _describe_reason(row: Row, binding: Mapping[str, int], situation: Situation) -> str:
+    cause = situation.find_cause(row, binding)
+    return f", because {cause}" if cause else ""

@@ -36,6 +36,8 @@ class Step:
     """What happens, in plain words."""
     is_routine: bool = False
     """Whether the run can be understood without this step."""
+    is_ordinary: bool = False
+    """Whether the step belongs to the ordinary start with which the run begins."""
     fired: tuple[str, ...] = ()
     """All rows that fire in this step. A master's step also carries out a row of another table."""
     marks: dict[str, str] = field(default_factory=dict)
@@ -58,6 +60,10 @@ class Violation:
     """The meaning of each field that the steps change."""
     consequence: str = ""
     """What the violation would mean for a real cluster."""
+    start: str = ""
+    """A summary of the ordinary steps at the beginning, if there are any."""
+    folded: int = 0
+    """How many steps at the beginning are left out, so that ``start`` stands for them."""
 
 
 @dataclass(frozen=True)

@@ -47,12 +47,14 @@ def draw_counterexample(
     changes = find_effective_changes(tables, old)
     shown = abridge(violation)
     canvas = Canvas(_list_lanes((*shown.steps, *shown.cycle)))
-    note = f"{NOTE} {ABRIDGED_NOTE}" if len(shown.steps) < len(violation.steps) else NOTE
+    note = f"{NOTE} {ABRIDGED_NOTE}" if shown.folded + len(shown.steps) < len(violation.steps) else NOTE
     canvas.add_banner([Line(f"A run that violates {violation.property}", weight="bold"), Line(note, GREY)], "none")
     if changes:
         heading = "The new tables differ from the old ones:" if old else "The tables differ from hacore's:"
         canvas.add_banner([Line(heading, weight="bold"), *_describe_changes(changes, shown)], MARKED)
     top = canvas.add_lane_names()
+    if shown.folded:
+        canvas.add_wide_step([Line(f"1-{shown.folded}. {shown.start}")])
     for step in shown.steps:
         _add_step(canvas, step)
     if shown.cycle:
@@ -129,6 +131,11 @@ class Canvas:
         top = self._y
         self._add_box(self._x[lane], STEP_PX, lines, fill, LIGHT).set("class", "step")
         _add(self._svg, "circle", cx=self._x[lane], cy=top, r=3.5, fill=INK)
+        self._y += 2 * PADDING_PX
+
+    def add_wide_step(self, lines: Iterable[Line]) -> None:
+        """Add a box across all lanes."""
+        self._add_box(self._width // 2, self._width - 2 * MARGIN_PX, lines, PALE, LIGHT).set("class", "start")
         self._y += 2 * PADDING_PX
 
     def add_arrow(self, source: str, target: str, label: str) -> None:

@@ -177,7 +177,8 @@ def test_json_format_is_stable() -> None:
     """Any change here but a new key needs a new SCHEMA_VERSION."""
     violation = Violation("P", "S.", (Step(1, "world.x", "", {"f[0]": ("a", "b")}),), (Step(2, "t.r(n=0)", "t.r", {}),))
     check = Check("g", "n", "s", Verdict.LIVENESS, 1.5, {"depth": 2}, "p", (violation,), {"t.r": 3})
-    plain = {"sentence": "", "is_routine": False, "fired": [], "marks": {}, "lane": "model", "messages": {}}
+    plain = {"sentence": "", "is_routine": False, "is_ordinary": False, "fired": [], "marks": {}}
+    plain |= {"lane": "model", "messages": {}}
     assert json.loads(json.dumps(as_json([check], {})))["checks"] == [
         {
             "group": "g",
@@ -195,6 +196,8 @@ def test_json_format_is_stable() -> None:
                     "cycle": [{"number": 2, "name": "t.r(n=0)", "row": "t.r", "changes": {}, **plain}],
                     "legend": {},
                     "consequence": "",
+                    "start": "",
+                    "folded": 0,
                 }
             ],
             "fired": {"t.r": 3},

@@ -35,7 +35,7 @@ class Picture:
         self.marked = [
             (self.lanes[get_middle(box)], get_text(box)) for box in self.find("step") if box[0].get("fill") == MARKED
         ]
-        for box in (*self.find("step"), *self.find("lane")):
+        for box in (*self.find("start"), *self.find("step"), *self.find("lane")):
             longest = max(len(text.text or "") for text in box.iter(f"{SVG}text"))
             left, width = float(box[0].attrib["x"]), float(box[0].attrib["width"])
             assert longest * FONT_PX * CHARACTER_WIDTH < width
@@ -65,12 +65,14 @@ def test_steps_are_on_the_lanes_of_their_daemons_and_the_changed_row_is_marked()
     tables = load_tables(ROOT / "docs/examples/no_fencing.py")
     failover = next(config for config in QUICK_CONFIGS if config.name == "failover")
     picture = Picture(explore_config(failover, tables), tables)
-    assert {"LRM node 0", "watchdog node 0", "workers node 0", "store", "CRM 0"} <= set(picture.lanes.values())
+    assert set(picture.lanes.values()) == {"LRM node 0", "workers node 0", "store", "CRM 0"}
+    (start,) = picture.find("start")
+    assert get_text(start).startswith("1-19. An ordinary start: node 0 arms its watchdog, takes its lock")
+    assert len(picture.find("step")) == 6
     assert [lane for lane, _ in picture.marked] == ["CRM 0", "CRM 0"]  # the decision, and its write
     assert all(text.endswith("service.fence.fenced: changed guard") for _, text in picture.marked)
     assert {
-        ("LRM node 0", "OPEN_WATCHDOG", "watchdog node 0"),
-        ("LRM node 0", "TAKE_LOCK", "store"),
+        ("LRM node 0", "SPAWN_WORKER", "workers node 0"),
         ("CRM 0", "WRITE_CHANGES", "store"),
     } <= set(picture.list_arrows())
     assert not picture.find("loop")
@@ -116,7 +118,7 @@ def test_separate_model_marks_a_negated_guard_whether_or_not_its_row_fires(model
     tables = {**TABLES, table.name: table.replace_rows({row: table.copy_row(row, guard=~table.by_id[row].guard)})}
     check = next(each for each in TABLE_MODELS if each.name == model).explore(tables)
     picture = Picture(check, tables)
-    assert len(picture.find("step")) == len(check.violations[0].steps)
+    assert len(picture.find("step")) == sum(not step.is_ordinary for step in check.violations[0].steps)
     assert picture.marked
     assert all(name.startswith(lane) and f"{row}: changed guard" in text for name, text in picture.marked)
 

@@ -42,10 +42,11 @@ def test_first_counterexample_is_explained_and_ends_the_check() -> None:
     answer = check(12, "--tables", tables)
     text = " ".join(answer.split())
     for part in (
-        "Node 0 is alive, but its heartbeat is late, so the master considers it lost.",
+        "1-19 An ordinary start: node 0 arms its watchdog",
+        "state fence for service 0, because the heartbeat of node 0 is late, although the node is alive.",
         "CHANGED: the guard of service.fence.fenced is NODE_LOST instead of FENCED",
         "so it runs twice",
-        "lock[node] The owner of the node's lock.",
+        "state[service] The service's state in its record.",
         " 3 checks, ",
         "add --svg counterexample.svg",
     ):
