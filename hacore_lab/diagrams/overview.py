@@ -3,6 +3,7 @@
 The main path is a straight, thick line. Where it returns to a state, that state gets a second, dashed box, so that
 arrows need not bend back. The first box of a state has all arrows that leave it. An arrow runs through its label,
 because a label between two arrows could belong to either. Arrows that would make a tangle are listed below the picture.
+If too many remain, each arrow to a final state gets a box of its own, so that it need not cross the others.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from hacore_lab.diagrams.dot import (
     group_rows,
 )
 from hacore_lab.diagrams.life_cycles import (
+    MAX_ARROWS,
     OUTLINES,
     Arrow,
     list_main_states,
@@ -72,6 +74,12 @@ def draw_overview(table: Table) -> str:
         for source, target in drawn
         if (source, target) not in zip(main_nodes, path[1:], strict=False)
     }
+    repeated_ends = _list_repeated_ends(table, thin, path) if len(drawn) > MAX_ARROWS else []
+    for source, target in repeated_ends:
+        node = f"{target} after {source}"
+        _add_state(body, table, node, target, is_main=False)
+        order.insert(order.index(source) + 1, node)
+        thin[source, node] = thin.pop((source, target))
     columns = _assign_columns([*thick, *thin], order, main_nodes)
     for ends, arrow in (thin | thick).items():
         label = _format_label(table, arrows[arrow], is_main=ends in thick)
@@ -80,7 +88,8 @@ def draw_overview(table: Table) -> str:
     graph = Digraph(f"{table.name}: overview", comment=GENERATED_NOTICE)
     graph.attr(rankdir="LR", nodesep="0.2", ranksep="0.22", pad="0.1", fontname=FONT, fontsize="11", labeljust="l")
     omitted = {arrow: rows for arrow, rows in arrows.items() if arrow not in drawn}
-    graph.attr(label=_format_notes(table, omitted, has_second_box=main_nodes != path), labelloc="b")
+    has_second_box = main_nodes != path or bool(repeated_ends)
+    graph.attr(label=_format_notes(table, omitted, has_second_box=has_second_box), labelloc="b")
     graph.attr("node", shape="box", fontname=FONT, fontsize="12", margin="0.08,0.04", width="0.5", height="0.36")
     graph.attr("edge", fontname=FONT, fontsize="11", arrowsize="0.7")
     graph.subgraph(body)
@@ -116,6 +125,17 @@ def _choose_end(source: str, target: str, order: Sequence[str], main_nodes: Sequ
     if second in main_nodes and order.index(target) < order.index(source) < order.index(second):
         return second
     return target
+
+
+def _list_repeated_ends(table: Table, arrows: Iterable[Arrow], path: Iterable[str]) -> list[Arrow]:
+    """Return the arrows to a final state whose box the main path or an earlier arrow already uses."""
+    final = {state.name for state in table.states if state.final}
+    used, repeated = set(path), []
+    for source, target in arrows:
+        if target in final and target in used:
+            repeated.append((source, target))
+        used.add(target)
+    return repeated
 
 
 def _assign_columns(arrows: Iterable[Arrow], order: Sequence[str], main_nodes: Container[str]) -> dict[str, int]:

@@ -26,14 +26,14 @@ SERVICE = TABLES["service"]
 class DrawnArrow(NamedTuple):
     source: str
     target: str
-    """The boxes, such as "started" and "started again"."""
+    """The boxes, such as "started", "started again" and "success after moving"."""
     label: str
     is_thick: bool
     is_marked: bool
 
     @property
     def states(self) -> Arrow:
-        return self.source.removesuffix(" again"), self.target.removesuffix(" again")
+        return self.source.split()[0], self.target.split()[0]
 
 
 class Picture:
@@ -180,6 +180,14 @@ def test_each_phrase_names_all_rows_of_a_drawn_arrow(name: str) -> None:
     assert PHRASES[name].keys() <= {ids.replace(f"{name}.", "") for ids in drawn}
 
 
+def test_each_outcome_of_the_worker_has_its_own_box() -> None:
+    picture = read_committed(TABLES["worker"])
+    final = {state.name for state in TABLES["worker"].states if state.final}
+    boxes = [arrow.target for arrow in picture.arrows if arrow.states[1] in final]
+    assert len(set(boxes)) == len(boxes) > len(final)
+    assert "A dashed box repeats a state." in picture.notes
+
+
 def test_takeover_shows_what_follows_its_decision() -> None:
     table = TABLES["takeover"]
     ends = {(arrow.source, arrow.target) for arrow in read_committed(table).arrows}
@@ -225,7 +233,7 @@ def test_variant_without_a_listed_step_has_no_false_dead_end(table: Table) -> No
         rows = list_steps(table)[arrow]
         stays = {row.id: table.copy_row(row.id, target=row.state) if row.guard is ALWAYS else () for row in rows}
         variant = table.replace_rows(stays)
-        drawn = re.findall(r'(?m)^\t+"(\w+)(?: again)? to (\w+)(?: again)?" \[label', draw_overview(variant))
+        drawn = re.findall(r'(?m)^\t+"(\w+)(?: again)? to (\w+)[\w ]*" \[label', draw_overview(variant))
         assert close_transitively(drawn) == close_transitively(list_steps(variant)), arrow
 
 
