@@ -201,9 +201,11 @@ def _open_tables(path: Path | None) -> TableSource:
 def _open_old_tables(path: Path, new: Mapping[str, Table]) -> TableSource:
     """Return the tables for --upgrade, unless they have a fact or action whose meaning the new version has lost."""
     from model_check.checks.runner import TableSource
-    from model_check.variant import list_new_names
+    from model_check.variant import as_variant, list_new_names
 
     old = TableSource(path)
+    if any(as_variant(version).meanings for version in (old(), new)):
+        raise click.UsageError("--upgrade needs two versions with the same meanings, so neither can have its own")
     if unknown := sorted(set(list_new_names(old())) - set(list_new_names(new))):
         raise click.ClickException(f"{path}: this version of hacore has no fact or action {', '.join(unknown)}")
     return old

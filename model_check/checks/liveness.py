@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
+from operator import is_
 
 from hacore.core.protocol.table import Table
 from model_check.cache import ResultCache
 from model_check.checks.known_explorations import explore_once
 from model_check.checks.safety import config_figures
 from model_check.explore import explore
-from model_check.explore.fair_cycles import find_lasso
+from model_check.explore.fair_cycles import Fairness, find_lasso
 from model_check.explore.result import Exploration
 from model_check.language.ground import GroundModel
 from model_check.models import build_cluster_model
@@ -17,6 +19,7 @@ from model_check.models.fields import ClusterModel
 from model_check.models.liveness import (
     LivenessProperty,
 )
+from model_check.models.meaning import FAIR
 from model_check.report.narration import LIVENESS_CONSEQUENCE, narrate
 from model_check.report.outcome import Check, Verdict, Violation
 from model_check.report.steps import format_steps
@@ -58,6 +61,8 @@ class StallSearch:
         self.prop, self.ground = prop, GroundModel(model)
         self.given, self.goal = (self.ground.encode_expr(holds(model.state())) for holds in (prop.given, prop.goal))
         self.fairness = [group for assumption in prop.assumptions for group in assumption.groups(self.ground, tables)]
+        fair_events = [instance for instance in self.ground.instances if FAIR in instance.action.tags]
+        self.fairness += (Fairness(partial(is_, instance)) for instance in fair_events)
 
     def run(self) -> tuple[Exploration, Violation | None]:
         """Return the exploration, and such a run if there is one.

@@ -7,13 +7,13 @@ from dataclasses import replace
 from functools import partial
 from multiprocessing.connection import Connection
 
+from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
 from model_check.checks.safety import build_checked_model, find_counterexample
 from model_check.explore import explore
 from model_check.language.ground import GroundModel
-from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.mutants.configs import MutantConfig
-from model_check.mutants.runner import MAX_STATES, PROPERTIES
+from model_check.mutants.runner import MAX_STATES
 from model_check.proof.induction import Obligation, end_when_refuted, prove_all
 from model_check.proof.induction import ProofVerdict as Proof
 from model_check.proof.invariants import INVARIANTS
@@ -57,12 +57,17 @@ def check_proof(
         proof = end_when_refuted(proved.prove_missing())
     else:
         proof = prove_all(factory, only=proved.missing if proved else None, until_refuted=True, abort=abort)
-    own = as_variant(tables()).invariants if tables else ()
+    variant = as_variant(tables() if tables else TABLES)
+    figures: dict[str, Figure] = {"conjuncts": len(INVARIANTS), "properties": len(variant.claims)}
+    if variant.replaces:
+        figures["proved:"] = ", ".join(f"{new.name} in place of {old}" for old, new in variant.replaces.items())
+    if any(meaning.leftovers for meaning in variant.meanings):
+        figures["except for:"] = "leftovers"
     check = summarise_proof(
         proved.complete(proof) if proved else proof,
         "invariants",
         "Inductive, for any number of nodes, services and masters, and dense time.",
-        {"conjuncts": len(INVARIANTS), "properties": len(SAFETY_PROPERTIES) + len(own)},
+        figures,
         on_obligation,
     )
     return replace(check, group="upgrade", sentence=UPGRADE_SENTENCE) if old else check
@@ -75,7 +80,7 @@ def search_violation(
 
     A counterexample to induction is no such run, because it may begin in a state that is never reached.
     """
-    claimed = (*PROPERTIES, *(invariant.name for invariant in as_variant(tables).invariants))
+    claimed = [claim.name for claim in as_variant(tables).claims]
     for number, config in enumerate(configs, 1):
         on_progress(f"not proved; searching for a violation in configuration {number} of {len(configs)}")
         ground = GroundModel(build_checked_model(config.model, tables))

@@ -16,14 +16,13 @@ from model_check.explore import explore
 from model_check.language.expr import Expr, all_of, implies
 from model_check.language.ground import GroundModel
 from model_check.language.model import Model
-from model_check.models import extra_actions
-from model_check.models.configs import SHUTDOWN_POLICIES, ModelConfig
-from model_check.models.fields import PLANNED_TABLES, Cluster, ClusterModel
+from model_check.models import declare_cluster, extra_actions
+from model_check.models.configs import PROOF_CONFIG, SHUTDOWN_POLICIES, ModelConfig
+from model_check.models.fields import PLANNED_TABLES, Cluster
 from model_check.models.properties import SAFETY_PROPERTIES, Property, add_safety, list_formulas
 from model_check.proof.induction import Obligation, Prover
 from model_check.proof.invariants import INVARIANTS
 from model_check.proof.invariants.predicates import row_planned
-from model_check.proof.theorem import PROOF_CONFIG
 from model_check.pve.deviations import (
     DEVIATIONS,
     Deviation,
@@ -98,7 +97,7 @@ def prove_deviation(deviation: Deviation) -> Iterator[Obligation]:
     own.actions = [*new, *(own.actions if plans else ())]
     added = [Property(NEW_PLANS, "", partial(_plans_match, plans))] if plans else []
     claimed = (*SAFETY_PROPERTIES, *INVARIANTS, *added)
-    prover = Prover(own, list_formulas(ClusterModel(PROOF_CONFIG, versions=versions), claimed))
+    prover = Prover(own, list_formulas(declare_cluster(PROOF_CONFIG, versions=versions), claimed))
     for number in range(1, len(prover.steps)):
         for name in prover.affected_invariants(number):
             if number <= len(new) or name == NEW_PLANS:

@@ -29,25 +29,25 @@ from model_check.checks.table_loader import load_tables
 from model_check.checks.table_models import PMXCFS_MODEL, RESTARTS_MODEL, TABLE_MODELS, WATCHDOG_MODEL, SeparateModel
 from model_check.checks.tla_spec import check_refinement, check_spec, check_state_count, spec_configs
 from model_check.explore.result import Progress
-from model_check.models import liveness, rolling_upgrade
+from model_check.models import declare_cluster, liveness, rolling_upgrade
 from model_check.models.configs import (
     BENCHMARK_CONFIG,
     DEFAULT_CONFIGS,
     LONG_CONFIGS,
     LONG_REFINEMENT_CONFIGS,
+    PROOF_CONFIG,
     QUICK_CONFIGS,
     REFINEMENT_CONFIGS,
     TLC_CONFIGS,
     ModelConfig,
 )
-from model_check.models.fields import ClusterModel
 from model_check.models.interlock import config as interlock_configs
 from model_check.models.properties import list_formulas
 from model_check.mutants.configs import SMALL_CONFIGS
 from model_check.proof.formula_digest import digest_formulas
 from model_check.proof.known_proofs import KnownProofs
 from model_check.proof.lint import lint
-from model_check.proof.theorem import PROOF_CONFIG, make_prover
+from model_check.proof.theorem import make_prover
 from model_check.pve.deviations import DEVIATIONS, ProvedHarmless
 from model_check.report.outcome import Check, Verdict, measure
 from model_check.tla.tlc import TlcError, find_jar
@@ -131,7 +131,8 @@ class CheckRun:
         return digest(self._inputs, job.group, job.name, job.config)
 
     def _load(self, job: Job) -> Check | None:
-        return self.results.load(self._get_key(job), Check)
+        # The key lacks the functions of meanings. For these, only the results of single models and proofs are cached.
+        return None if self._loaded.meanings else self.results.load(self._get_key(job), Check)
 
     def _finish(self, job: Job) -> Check:
         key = self._get_key(job)
@@ -142,7 +143,7 @@ class CheckRun:
         if (job.group, job.name) == PROOF and check.verdict is Verdict.NOT_PROVED:
             check = search_violation(check, self._loaded, SMALL_CONFIGS, self.on_progress)
         self._started[key] = lambda: check
-        if check.verdict is Verdict.PASSED:
+        if check.verdict is Verdict.PASSED and not self._loaded.meanings:
             self.results.store(key, check)
         return check
 
@@ -203,8 +204,8 @@ class CheckRun:
         counted = [*TLC_CONFIGS, BENCHMARK_CONFIG] if self.level is Level.LONG else with_one_node
         for config in counted:
             yield Job("tlc", config.name, partial(check_state_count, config, self.tables), config)
-        if list_new_rows(self._loaded):
-            return  # the specification describes hacore's steps, so it cannot judge new rows
+        if list_new_rows(self._loaded) or self._loaded.meanings:
+            return  # the specification describes hacore's steps, so it cannot judge others
         for config in LONG_REFINEMENT_CONFIGS if self.level is Level.LONG else REFINEMENT_CONFIGS:
             yield Job("refine", config.name, partial(check_refinement, config, self.tables), config)
         is_long = self.level is Level.LONG
@@ -265,8 +266,10 @@ def digest_inputs(*versions: Mapping[str, Table]) -> str:
 
 def _digest_additions(variant: Variant) -> str:
     """Return a hash of what a variant adds to its tables."""
-    formulas = list_formulas(ClusterModel(PROOF_CONFIG, variant), variant.invariants)
-    return digest(list(formulas), digest_formulas(tuple(formulas.values())), variant.irrelevant, variant.configs)
+    model = declare_cluster(replace(PROOF_CONFIG, fault_episodes=True), variant)
+    formulas = list_formulas(model, (*variant.invariants, *variant.replaces.values()))
+    names = list(formulas), list(variant.replaces)
+    return digest(names, digest_formulas(tuple(formulas.values())), variant.irrelevant, variant.configs)
 
 
 def lint_tables(tables: Mapping[str, Table]) -> Check:

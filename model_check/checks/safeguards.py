@@ -100,8 +100,12 @@ def _find_undeclared(variant: Variant) -> Iterator[Gap]:
                     reason = "Declare it in model_check/declarations.py."
                     yield Gap(FALLBACK_ASSUMPTION, f"{row.id} uses {used}, which is not declared", reason)
             for action in row.do:
-                if action not in own and action.scope is not Scope.LOCAL and not variant.irrelevant.get(action):
-                    reason = f"If it cannot affect safety, state why: Variant(..., irrelevant={{{action}: REASON}})."
+                is_covered = action in own or variant.has_meaning(action) or variant.irrelevant.get(action)
+                if action.scope is not Scope.LOCAL and not is_covered:
+                    reason = (
+                        "Give it a meaning (model_check/README.md#meanings). If it cannot affect safety, state why: "
+                        f"Variant(..., irrelevant={{{action}: REASON}})."
+                    )
                     yield Gap(FALLBACK_ASSUMPTION, f"{row.id} does {action}, whose effect the model lacks", reason)
 
 

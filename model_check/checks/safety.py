@@ -22,7 +22,7 @@ from model_check.language.model import Model
 from model_check.models import build_cluster_model
 from model_check.models.configs import ModelConfig
 from model_check.models.fields import ClusterModel
-from model_check.models.properties import REACHABILITY_PROPERTIES, add_safety, list_formulas
+from model_check.models.properties import REACHABILITY_PROPERTIES, list_checked, list_formulas
 from model_check.models.rolling_upgrade import mixed_version_model
 from model_check.report.narration import narrate
 from model_check.report.outcome import Check, Figure, Verdict, Violation
@@ -35,12 +35,13 @@ PROPERTY_SENTENCES = dict(prop for prop in vars(properties).values() if isinstan
 def build_checked_model(
     config: ModelConfig, tables: Mapping[str, Table], old: Mapping[str, Table] | None = None
 ) -> ClusterModel:
-    """Build a configuration's model with the safety properties, and a variant's own, as invariants.
+    """Build a configuration's model with the safety properties, or a variant's own, as invariants.
 
     With ``old``, some daemons run those tables.
     """
-    model = add_safety(mixed_version_model(config, old, tables) if old else build_cluster_model(config, tables))
-    model.invariants |= list_formulas(model, as_variant(tables).invariants)
+    model = mixed_version_model(config, old, tables) if old else build_cluster_model(config, tables)
+    variant = as_variant(tables)
+    model.invariants |= list_formulas(model, [*variant.apply_replacements(list_checked(config)), *variant.invariants])
     return model
 
 

@@ -7,6 +7,7 @@ import json
 import runpy
 import sys
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from itertools import chain
 from pathlib import Path
 from traceback import extract_tb
@@ -14,12 +15,9 @@ from typing import Any
 
 from hacore.core.protocol.catalog import TABLES, declared_names
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
-from model_check.language.expr import LangError, require_truths
-from model_check.models.configs import LONG_CONFIGS, QUICK_CONFIGS
-from model_check.models.fields import PLANNED_TABLES, ClusterModel
-from model_check.models.properties import NO_NEEDLESS_RESET, REACHABILITY_PROPERTIES, SAFETY_PROPERTIES
-from model_check.proof.invariants import INVARIANTS
-from model_check.variant import Invariant, ModelConfig, Variant
+from model_check.checks.variant_problems import MEANINGS_PAGE, find_variant_problems
+from model_check.models.fields import PLANNED_TABLES
+from model_check.variant import Invariant, Meaning, ModelConfig, Variant
 
 RECORD_TABLES = (*PLANNED_TABLES, "power")
 """Tables whose rows a master decides, and which have no effect but the record that it then writes."""
@@ -43,12 +41,15 @@ def load_tables(path: Path) -> Variant:
         raise TableFileError(f"{path} contains no tables{hint}")
     if unknown := set(variant) - set(TABLES):
         raise TableFileError(f"{path}: unknown table {', '.join(sorted(unknown))}; hacore has {', '.join(TABLES)}")
-    for problem in chain(*map(_find_table_problems, variant.values()), _find_variant_problems(variant)):
+    of_tables = (problem for table in variant.values() for problem in _find_table_problems(variant, table))
+    with _locate_errors(path):
+        problem = next(chain(of_tables, find_variant_problems(variant)), None)
+    if problem:
         raise TableFileError(f"{path}: {problem}")
     return variant
 
 
-def _find_table_problems(table: Table) -> Iterator[str]:
+def _find_table_problems(variant: Variant, table: Table) -> Iterator[str]:
     """Yield what neither the table's daemon nor its model could do."""
     own = TABLES[table.name]
     if table.initial != own.initial:
@@ -72,10 +73,10 @@ def _find_table_problems(table: Table) -> Iterator[str]:
                         f"it; see `hacore protocol tables {own.name}`"
                     )
         for action in row.do:
-            yield from _find_action_problems(own, row, action)
+            yield from _find_action_problems(variant, own, row, action)
 
 
-def _find_action_problems(own: Table, row: Row, action: Action) -> Iterator[str]:
+def _find_action_problems(variant: Variant, own: Table, row: Row, action: Action) -> Iterator[str]:
     if action in own.actions:
         if action.scope is not own.actions[own.actions.index(action)].scope:
             yield f"row {row.id} changes the scope of {action}; give your action a new name"
@@ -86,32 +87,11 @@ def _find_action_problems(own: Table, row: Row, action: Action) -> Iterator[str]
                 f"{action} is an action of the table {other.name}, not of {own.name}, so row {row.id} cannot perform "
                 f"it; see `hacore protocol tables {own.name}`"
             )
-    if action.scope is not Scope.LOCAL and own.name in RECORD_TABLES:
-        yield f"row {row.id} cannot perform {action}: the table {own.name} only changes a record; make the action local"
-
-
-def _find_variant_problems(variant: Variant) -> Iterator[str]:
-    """Yield the invariants and configurations that would replace others, or that the model cannot evaluate."""
-    taken = {prop.name for prop in (*SAFETY_PROPERTIES, NO_NEEDLESS_RESET, *INVARIANTS)}
-    for invariant in variant.invariants:
-        if invariant.name in taken:
-            yield f"there is already an invariant {invariant.name}; choose another name"
-        taken.add(invariant.name)
-        try:
-            require_truths(invariant.formula(ClusterModel(QUICK_CONFIGS[0], variant)))
-        except KeyError as error:
-            advice = "use n, s and m: see model_check/README.md#invariants"
-            yield f"invariant {invariant.name}: no parameter begins with {error}; {advice}"
-        except (LangError, TypeError, AttributeError) as error:
-            yield f"invariant {invariant.name}: {error}; see model_check/README.md#invariants"
-    taken = {config.name for config in LONG_CONFIGS}
-    for config in variant.configs:
-        if config.name in taken:
-            yield f"there is already a configuration '{config.name}'; choose another name"
-        taken.add(config.name)
-        if not set(config.reaches) <= set(REACHABILITY_PROPERTIES):
-            known = tuple(REACHABILITY_PROPERTIES)
-            yield f"configuration '{config.name}' has reaches={config.reaches!r}; write a tuple with some of {known}"
+    if action.scope is not Scope.LOCAL and own.name in RECORD_TABLES and not variant.has_meaning(action):
+        yield (
+            f"row {row.id} cannot perform {action}: the table {own.name} only changes a record; make the action local, "
+            f"or give it a meaning ({MEANINGS_PAGE})"
+        )
 
 
 def _load_python(path: Path) -> Variant | None:
@@ -121,8 +101,8 @@ def _load_python(path: Path) -> Variant | None:
         raise TableFileError(f"{path} defines {len(variants)} variants; put each into a file of its own")
     if variants:
         return variants[0]
-    if any(isinstance(value, Invariant | ModelConfig) for value in names.values()):
-        raise TableFileError(f"{path} has invariants or configurations, but no variant; {VARIANT_SYNTAX}")
+    if any(isinstance(value, Meaning | Invariant | ModelConfig) for value in names.values()):
+        raise TableFileError(f"{path} has meanings, invariants or configurations, but no variant; {VARIANT_SYNTAX}")
     if isinstance(names.get("TABLES"), Mapping) and names["TABLES"] is not TABLES:
         return Variant(*names["TABLES"].values())
     changed = {value for value in names.values() if isinstance(value, Table) and value is not TABLES.get(value.name)}
@@ -130,17 +110,25 @@ def _load_python(path: Path) -> Variant | None:
 
 
 def _run_module(path: Path) -> dict[str, Any]:
-    """Return the global names of a module, which may import its neighbours. An error names the module's line."""
+    """Return the global names of a module, which may import its neighbours."""
     directory = str(path.resolve().parent)
     sys.path.append(directory)
     try:
-        return runpy.run_path(str(path))
+        with _locate_errors(path):
+            return runpy.run_path(str(path))
+    finally:
+        sys.path.remove(directory)
+
+
+@contextmanager
+def _locate_errors(path: Path) -> Iterator[None]:
+    """Turn an error in the user's code into one that names the module's line."""
+    try:
+        yield
     except Exception as error:  # a module of the user may raise anything
         lines = [frame.lineno for frame in extract_tb(error.__traceback__) if frame.filename == str(path)]
         place = f"{path}:{lines[-1]}" if lines else path
         raise TableFileError(f"{place}: {type(error).__name__}: {error}") from None
-    finally:
-        sys.path.remove(directory)
 
 
 def _load_json(path: Path) -> Variant | None:

@@ -15,6 +15,8 @@ from model_check.explore.result import Words
 
 MULTIPLIER = getrandbits(64) | 1
 """Differs between processes, so that a collision does not recur."""
+MIXING_ROUNDS = 2
+"""After one round, a change of a word's highest bits has changed so few bits that the next word can undo it."""
 MERGE_RATIO = 3
 """Two sets of visited states are merged if the earlier one is less than this many times as large as the later one."""
 
@@ -22,8 +24,10 @@ MERGE_RATIO = 3
 def hash_states(states: Words) -> Words:
     key = np.zeros(len(states), np.uint64)
     for column in states.T:
-        key = (key ^ column) * MULTIPLIER
-        key ^= key >> 32
+        key ^= column
+        for _ in range(MIXING_ROUNDS):
+            key *= MULTIPLIER
+            key ^= key >> 32
     return key
 
 

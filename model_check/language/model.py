@@ -155,6 +155,9 @@ class Premise:
     longer: tuple[Duration, ...]
     shorter: tuple[Duration, ...]
 
+    def __str__(self) -> str:
+        return " >= ".join(" + ".join(part.name for part in side) for side in (self.longer, self.shorter))
+
 
 @dataclass(frozen=True)
 class _Place:
@@ -203,15 +206,15 @@ class Context:
 
     def apply(self, body: ActionBody) -> None:
         """Add the parameters, guards and writes of a function to the action."""
-        body(self, *map(self.symbol, _parameter_names(body)[1:]))
+        body(self, *map(self.symbol, list_parameters(body)[1:]))
 
     def some(self, body: Callable[..., Expr]) -> Expr:
         """Return whether ``body`` holds for some elements, one for each of its parameters."""
-        return self._quantify("some", body, *_parameter_names(body))
+        return self._quantify("some", body, *list_parameters(body))
 
     def every(self, body: Callable[..., Expr]) -> Expr:
         """Return whether ``body`` holds for all elements, one for each of its parameters."""
-        return self._quantify("every", body, *_parameter_names(body))
+        return self._quantify("every", body, *list_parameters(body))
 
     def _quantify(self, kind: str, body: Callable[..., Expr], *names: str) -> Expr:
         if not names:
@@ -259,7 +262,7 @@ def _is_at(update: Update, field_: Field, place: Sequence[Expr]) -> bool:
     return update.field is field_ and all(map(is_, update.index, place))
 
 
-def _parameter_names(function: Callable[..., object]) -> list[str]:
+def list_parameters(function: Callable[..., object]) -> list[str]:
     return [name for name, parameter in signature(function).parameters.items() if parameter.default is parameter.empty]
 
 

@@ -13,24 +13,46 @@ from dataclasses import replace
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
 from model_check.language.model import Action
-from model_check.models import crm, lrm, master_plans, worker
+from model_check.models import crm, late_calls, leases, lrm, master_plans, search, worker
 from model_check.models.configs import ANY_POLICY, SHUTDOWN_POLICIES, ModelConfig
 from model_check.models.environment import add_environment
 from model_check.models.fields import Cluster, ClusterModel
+from model_check.models.meaning import Meaning
+from model_check.models.meaning_rows import add_meanings
 from model_check.models.rows import TableSemantics, add_rows
 from model_check.models.untracked import widen_facts
 
 MODELLED_TABLES = ("lrm", "crm", "service", "node", "disarm", "worker")
 """The tables from which the model is built."""
+OWN_MEANINGS = (search.SEARCH, leases.LEASES, late_calls.LATE_CALLS)
+
+
+class TablesWithMeanings(Mapping[str, Table]):
+    """Tables that bring further mechanisms into the model."""
+
+    meanings: Sequence[Meaning]
+
+
+def declare_cluster(
+    config: ModelConfig,
+    tables: Mapping[str, Table] = TABLES,
+    versions: Sequence[Mapping[str, Table]] = (),
+    only_rows: frozenset[str] = frozenset(),
+) -> ClusterModel:
+    """Return the model of a configuration with its fields, but without steps. See :class:`ClusterModel`."""
+    added = tables.meanings if isinstance(tables, TablesWithMeanings) else ()
+    return ClusterModel(config, tables, (*OWN_MEANINGS, *added), versions, only_rows)
 
 
 def build_semantics(c: Cluster, plans: Mapping[str, TableSemantics] | None = None) -> dict[str, TableSemantics]:
     """Return the meaning of each table. ``plans``: that of the tables whose rows a master decides, if it differs."""
     plans = plans or master_plans.build_semantics(c)
     by_table = {"lrm": lrm.build_semantics(c), "worker": worker.build_semantics(c), **plans}
+    for name, semantics in by_table.items():
+        add_meanings(c, name, semantics)
     if c.has("untracked"):
         widen_facts(c, by_table.values())
-    return by_table | {"crm": crm.build_semantics(c, plans)}
+    return by_table | {"crm": add_meanings(c, "crm", crm.build_semantics(c, plans))}
 
 
 def build_cluster_model(
@@ -43,7 +65,7 @@ def build_cluster_model(
     """Build the model of one configuration from the given tables. For the arguments see :class:`ClusterModel`."""
 
     def build(policy: str) -> ClusterModel:
-        model = ClusterModel(replace(config, policy=policy), tables, versions, only_rows)
+        model = declare_cluster(replace(config, policy=policy), tables, versions, only_rows)
         by_table = meaning(model.state())
         for name in ("lrm", "worker", "crm"):
             add_rows(model, by_table[name], tables[name])

@@ -150,6 +150,8 @@ def guarded_config(name: str, events: str, **more: Any) -> ModelConfig:
     return ModelConfig(name, f"May happen: {events.replace(' ', ', ').replace('_', ' ')}.", events, **settings)
 
 
+PROOF_CONFIG = ModelConfig("everything", "All events.", " ".join(EVENTS), generations=10**9, policy=ANY_POLICY)
+"""The configuration of the proof, which holds for any number of nodes, services and managers."""
 QUICK_CONFIGS = (
     one_faulty_config(
         "failover",

@@ -10,17 +10,24 @@ however late, so ``POWER_ON`` needs no effect. :mod:`model_check.models.outlets`
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 
-from hacore.core.protocol.table import Row
+from hacore.core.protocol.table import Action, Row
 from hacore.core.protocol.tables import GRANTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
 from hacore.core.protocol.tables import crm_table as protocol
 from model_check.language.expr import FALSE, TIMER_OFF, TRUE, Expr
 from model_check.language.model import ActionBody
 from model_check.models import fault_episodes, leases
 from model_check.models.fields import Cluster
-from model_check.models.master_plans import invalidate_late_release, list_decisions, list_planned_rows, write_plan
+from model_check.models.master_plans import (
+    invalidate_late_release,
+    list_decisions,
+    list_planned_rows,
+    perform,
+    write_plan,
+)
+from model_check.models.meaning_rows import FAILURE, can_fail, require_failures
 from model_check.models.rows import UNKNOWN, TableSemantics, assign, do_nothing, unknown_if
 
 UNTRACKED_FACTS = (
@@ -47,7 +54,6 @@ def build_semantics(c: Cluster, plans: Mapping[str, TableSemantics]) -> TableSem
             protocol.POWER_OFF_DUE: unknown_if(c.has("power_fencing")),
             protocol.POWER_ON_DUE: unknown_if(c.has("power_fencing")),
             protocol.LOCK_EXPIRED: fault_episodes.manager_lock_available(c, m),
-            protocol.LEASE_REQUESTED: ~c.requester[m].is_none(),
             GRANTED: c.granted[m],
             protocol.MANAGER_LOCK_SEEN: True,
             protocol.TOKEN_CURRENT: c.token_current[m],
@@ -62,13 +68,10 @@ def build_semantics(c: Cluster, plans: Mapping[str, TableSemantics]) -> TableSem
             protocol.CHOOSE_NODE_POWERED_OFF: _choose_node_powered_off,
             protocol.CHOOSE_NODE_TO_POWER_OFF: _choose_node_to_power_off,
             protocol.FORGET_MASTER_STATE: _forget_plan,
-            protocol.RESTART_LOCK_COUNT: leases.restart_count,
-            protocol.DROP_LEASE_REQUEST: leases.drop_request,
             protocol.TAKE_MANAGER_LOCK: {"": _take, "(refused)": refuse},
             protocol.RENEW_MANAGER_LOCK: {"": assign("granted", True, "m"), "(refused)": refuse},
             protocol.RELEASE_MANAGER_LOCK: {"": _release, "(refused)": refuse},
             protocol.WRITE_CHANGES: dict(_list_write_outcomes(c, plans)),
-            protocol.AGREE: leases.agree,
             protocol.POWER_OFF: _power_off,
             protocol.POWER_ON: do_nothing,
             protocol.TAKE_AGENT_LOCK: {
@@ -118,23 +121,42 @@ def _release(c: Cluster, m: Expr) -> None:
 
 
 def _list_write_outcomes(c: Cluster, plans: Mapping[str, TableSemantics]) -> Iterator[tuple[str, ActionBody]]:
-    def write(row: Row, is_answered: bool, c: Cluster, m: Expr) -> None:
-        write_plan(c, m, row)
-        c.documents_unchanged[:] = False  # so the store rejects the writes that other CRMs have planned
-        c.stale_write = c.stale_write | ~c.token_current[m]
-        _clear_plan(c, m)
-        c.granted[m] = is_answered
-
-    def refuse(c: Cluster, m: Expr) -> None:
-        end_plan(c, m)
-        c.granted[m] = False
-
     for name, semantics in plans.items():
         for row in list_planned_rows(semantics, c.model.tables[name].rows):
-            yield row.id, partial(write, row, True)
+            yield row.id, partial(_write, row, row.do)
             if c.has("unanswered"):
-                yield f"{row.id} (unanswered)", partial(write, row, False)
-    yield "(refused)", refuse
+                yield f"{row.id} (unanswered)", partial(_write, row, row.do, is_answered=False)
+            if row.effect in semantics.effects:  # a mechanism's action, which is no part of the transaction
+                yield f"{row.id} (refused)", partial(_refuse_write_after_effect, row, row.effect)
+                if can_fail(c, row.effect):
+                    yield f"{row.id} {FAILURE}", partial(_write_without_effect, row)
+    yield "(refused)", _refuse_write
+
+
+def _write(row: Row, actions: Iterable[Action], c: Cluster, m: Expr, is_answered: bool = True) -> None:
+    write_plan(c, m, row)
+    perform(c, m, actions)
+    c.documents_unchanged[:] = False  # so the store rejects the writes that other CRMs have planned
+    c.stale_write = c.stale_write | ~c.token_current[m]
+    _clear_plan(c, m)
+    c.granted[m] = is_answered
+
+
+def _write_without_effect(row: Row, c: Cluster, m: Expr) -> None:
+    require_failures(c)
+    _write(row, [action for action in row.do if action != row.effect], c, m)
+
+
+def _refuse_write(c: Cluster, m: Expr) -> None:
+    end_plan(c, m)
+    c.granted[m] = False
+
+
+def _refuse_write_after_effect(row: Row, effect: Action, c: Cluster, m: Expr) -> None:
+    """A device checks no token, so a master that was replaced can still use it."""
+    c.when(c.plan[m] == row.id)
+    perform(c, m, [effect])
+    _refuse_write(c, m)
 
 
 def _take_agent_lock(c: Cluster, m: Expr, is_answered: bool = True) -> None:

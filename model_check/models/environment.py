@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import partial
 
 from model_check.language.expr import TIMER_OFF, Expr, ite, outlasts
-from model_check.models import fault_episodes, late_calls, leases, search
+from model_check.models import fault_episodes, leases
 from model_check.models.cached_writes import end_without_stop, has_late_write
 from model_check.models.crm import end_plan
 from model_check.models.fields import STARTING_JOBS, Cluster, ClusterModel, faults_allowed
@@ -22,6 +22,7 @@ from model_check.models.lrm import (
     publish_mode,
 )
 from model_check.models.master_plans import may_rely_on_power_off
+from model_check.models.meaning import LRM_ENDS, NODE_ENDS
 from model_check.models.worker import end_worker
 
 
@@ -36,9 +37,7 @@ def add_environment(model: ClusterModel) -> None:
     add_moves_by_hand(model)
     add_operators(model)
     add_messages(model)
-    search.add_actions(model)
-    leases.add_actions(model)
-    late_calls.add_actions(model)
+    model.add_events()
     fault_episodes.add_actions(model)
 
 
@@ -88,7 +87,7 @@ def end_node(c: Cluster, n: Expr) -> None:
     c.armed[n] = False
     c.orphaned[n] = False
     c.reset_at[n] = TIMER_OFF
-    late_calls.forget(c, n)
+    c.add_effects(NODE_ENDS, n=n)
     c.requested_exit[n] = "none"
     c.startable_by_hand[:] = lambda s: c.startable_by_hand[s] & (c.node_of[s] != n)
     _restart_lrm(c, n)
@@ -105,7 +104,7 @@ def _restart_lrm(c: Cluster, n: Expr) -> None:
     c.release_published[n] = False
     forget_jobs(c, n)
     c.nothing_left[n] = False
-    leases.forget(c, n)
+    c.add_effects(LRM_ENDS, n=n)
 
 
 def add_processes(model: ClusterModel) -> None:

@@ -6,7 +6,8 @@ the moment has passed or that none is set.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from hacore.core.protocol.catalog import TABLES
@@ -18,15 +19,28 @@ from model_check.language.expr import (
     Duration,
     Enum,
     Expr,
+    LangError,
     Ref,
     Timer,
+    any_of,
     is_ahead,
     ite,
     now_plus,
     postpone,
 )
-from model_check.language.model import ActionBody, Context, Field, Model, Premise, choice, flag, variable
+from model_check.language.model import (
+    ActionBody,
+    Context,
+    Field,
+    Model,
+    Premise,
+    choice,
+    flag,
+    list_parameters,
+    variable,
+)
 from model_check.models.configs import ModelConfig
+from model_check.models.meaning import FAIR, Effect, Leftover, Length, Meaning, Occasion
 
 MODES = ("idle", "active", "restart", "shutdown", "maintenance", "disarm")
 RELEASE_MODES = ("restart", "disarm")
@@ -38,6 +52,7 @@ OUTCOMES = ("success", "failed", "wrong_node", "down", "stuck", "ignored", "unkn
 OUTCOME = Enum("outcome", ("none", *OUTCOMES))
 PLANNED_TABLES = ("service", "node", "disarm")
 """Tables whose rows a master first decides and later writes."""
+DURATION_NAMES = ("watchdog_s", "reset_s", "lock_ttl_s", "reboot_s")
 
 
 class Durations(NamedTuple):
@@ -50,9 +65,15 @@ class Durations(NamedTuple):
 
     @classmethod
     def of(cls, prefix: str, *ticks: int) -> Durations:
-        return cls(
-            *map(Duration, (prefix + name for name in ("watchdog_s", "reset_s", "lock_ttl_s", "reboot_s")), ticks)
-        )
+        return cls(*map(Duration, (prefix + name for name in DURATION_NAMES), ticks))
+
+    def resolve(self, length: Length) -> Duration:
+        """Return a mechanism's own duration as it is, and for a name the duration of this timing."""
+        if isinstance(length, Duration):
+            return length
+        if length not in DURATION_NAMES:
+            raise LangError(f"{length!r} is neither a Duration nor one of {', '.join(DURATION_NAMES)}")
+        return self[DURATION_NAMES.index(length)]
 
 
 OTHER_DURATIONS = Durations.of("other_", 1, 1, 2, 1)
@@ -62,31 +83,60 @@ OTHER_DURATIONS = Durations.of("other_", 1, 1, 2, 1)
 class ClusterModel(Model):
     """The model of a configuration. Its types cover the states and rows of all ``versions`` of the tables.
 
-    With ``only_rows``, it keeps only the actions of these rows.
+    With ``only_rows``, it keeps only the actions of these rows. :func:`model_check.models.declare_cluster` makes one.
     """
 
     def __init__(
         self,
         config: ModelConfig,
-        tables: Mapping[str, Table] = TABLES,
+        tables: Mapping[str, Table],
+        meanings: Sequence[Meaning],
         versions: Sequence[Mapping[str, Table]] = (),
         only_rows: frozenset[str] = frozenset(),
     ) -> None:
         self.config, self.tables, self._versions, self._only_rows = config, tables, versions or [tables], only_rows
         self.durations = Durations.of("", config.watchdog, config.reset, config.lock, 1)
-        groups = (
-            _lrm_fields,
-            _job_fields,
-            _store_fields,
-            _holder_fields,
-            _search_fields,
-            _manager_fields,
-            _lease_fields,
-            _episode_fields,
-        )
+        groups = (_lrm_fields, _job_fields, _store_fields, _holder_fields, _manager_fields, _episode_fields)
         super().__init__(config.name, (field for group in groups for field in group(self, *config.domains)))
-        timings = [self.durations, OTHER_DURATIONS] if config.has("timing_change") else [self.durations]
-        self.premises = [Premise((timing.lock,), (timing.watchdog, timing.reset)) for timing in timings]
+        self._add_premise(["lock_ttl_s"], ["watchdog_s", "reset_s"])
+        self.meanings = meanings
+        self.facts: dict[Fact, Callable[..., Any]] = {}
+        self.leftovers: list[Leftover] = []
+        self.effects: dict[Occasion, list[Effect]] = defaultdict(list)
+        for meaning in meanings:
+            self._add_meaning(meaning)
+
+    def _add_meaning(self, meaning: Meaning) -> None:
+        for declared in meaning.fields:
+            if declared.name in self.fields:
+                raise LangError(f"there is already a field {declared.name}")
+            self.fields[declared.name] = declared.build(self.domains, self.durations.resolve)
+        for longer, shorter in meaning.premises:
+            self._add_premise(longer, shorter)
+        if not self._allows(meaning.only_with):
+            self.facts |= {fact: lambda _: False for fact, _ in meaning.facts}
+            return
+        self.facts |= meaning.facts
+        self.leftovers += meaning.leftovers
+        for effect in meaning.effects:
+            self.effects[effect.occasion].append(effect)
+
+    def _add_premise(self, longer: Iterable[Length], shorter: Iterable[Length]) -> None:
+        """Add a premise for each timing that a node can have."""
+        for timing in [self.durations, OTHER_DURATIONS] if self.config.has("timing_change") else [self.durations]:
+            premise = Premise(tuple(map(timing.resolve, longer)), tuple(map(timing.resolve, shorter)))
+            if premise not in self.premises:
+                self.premises.append(premise)
+
+    def _allows(self, only_with: str) -> bool:
+        return not only_with or self.config.has(only_with)
+
+    def add_events(self) -> None:
+        """Add the events of the meanings, as far as the configuration has them."""
+        for meaning in self.meanings:
+            for body, only_with, is_fair in meaning.events:
+                if self._allows(meaning.only_with) and self._allows(only_with):
+                    self.add_action(f"world.{body.__name__}", body, tags=[FAIR] if is_fair else [])
 
     def list_states(self, table: str, *others: str) -> Enum:
         """Return the type of a table's state. It has hacore's states, too, because the formulas name them."""
@@ -106,8 +156,12 @@ class ClusterModel(Model):
         return Cluster(self, aliases)
 
     def add_action(self, name: str, body: ActionBody, **more: Any) -> None:
+        def add_event(c: Cluster) -> None:
+            c.apply(body)
+            c.add_effects(name.removeprefix("world."))
+
         if not self._only_rows or not self._only_rows.isdisjoint(name.split()):
-            super().add_action(name, body, **more)
+            super().add_action(name, add_event if name.startswith("world.") else body, **more)
 
     def event_if(self, event: str) -> Callable[[ActionBody], None]:
         """Like :meth:`event`, but only if the configuration has this event."""
@@ -125,6 +179,29 @@ class Cluster(Context):
 
     def has(self, event: str) -> bool:
         return self.config.has(event)
+
+    def add_effects(self, occasion: Occasion, outcome: str = "", **bound: Expr) -> None:
+        """Add to this step what the meanings do on an occasion. Parameters that are not bound are the step's own."""
+        for effect in self.model.effects.get(occasion, ()):
+            if effect.outcome == outcome:
+                names = list_parameters(effect.body)[1:]
+                effect.body(self, *(bound[name] if name in bound else self.symbol(name) for name in names))
+
+    def evaluate(self, formula: Callable[..., Any], subject: str, bound: Mapping[str, Expr]) -> Any:
+        """Return the result of a meaning's function, which may have the bound parameters and no others."""
+        names = list_parameters(formula)[1:]
+        if not set(names) <= bound.keys():
+            raise LangError(f"{subject} can have only the parameters {', '.join(['c', *bound])}")
+        result = formula(self, *(bound[name] for name in names))
+        if result is None:
+            raise LangError(f"{subject} returns nothing")
+        return result
+
+    def is_leftover(self, n: Expr, s: Expr) -> Expr:
+        """Whether a variant declares all that the node has of the service to be harmless. hacore declares nothing."""
+        return any_of(
+            self.evaluate(leftover.holds, "a leftover", {"n": n, "s": s}) for leftover in self.model.leftovers
+        )
 
     def has_worker(self, n: Expr, s: Expr) -> Expr:
         return self.read("worker", (n, s)) != "none"
@@ -200,8 +277,6 @@ def _lrm_fields(model: ClusterModel, node: Domain, service: Domain, _: Domain) -
         flag("reset_needed", "The node has recorded that a kill may have left writes pending.", node),
         flag("armed", "The watchdog multiplexer has a deadline of this node's LRM.", node),
         flag("orphaned", "The client that set this deadline has ended or disconnected.", node),
-        variable("late_deadline", deadline, "The deadline of a call that has timed out.", node),
-        flag("late_close", "A call that has timed out may still close the watchdog.", node),
         flag("nothing_left", "The LRM has verified the end of what it has just killed.", node),
         flag("stray_start", "A command unknown to the LRM may still start the service.", node, service),
         variable("reset_at", far, "When everything on this node has ended at the latest: deadline + reset_s.", node),
@@ -319,15 +394,6 @@ def _holder_fields(model: ClusterModel, node: Domain, service: Domain, _: Domain
     ]
 
 
-def _search_fields(_: ClusterModel, node: Domain, service: Domain, __: Domain) -> list[Field]:
-    """Return the fields of :mod:`model_check.models.search`."""
-    return [
-        variable("unmanaged_copy", Ref(node, none=True), "Another node on which the new service runs.", service),
-        flag("searched", "The node has not found the service for its current request, or is excused.", node, service),
-        flag("arrived", "The record notes that the service has come from another node.", service),
-    ]
-
-
 def _manager_fields(model: ClusterModel, node: Domain, service: Domain, manager: Domain) -> list[Field]:
     return [
         variable("crm", model.list_states("crm"), "The state of the CRM.", manager),
@@ -354,33 +420,6 @@ def _manager_fields(model: ClusterModel, node: Domain, service: Domain, manager:
             manager,
         ),
         flag("stale_write", "A write of a CRM that was no longer master took effect."),
-    ]
-
-
-def _lease_fields(model: ClusterModel, node: Domain, service: Domain, manager: Domain) -> list[Field]:
-    """Return the fields of :mod:`model_check.models.leases`."""
-    lock, watchdog, grace = model.config.lock, model.config.watchdog, model.durations.grace.ticks
-    return [
-        flag("joined", "LRMs list the node of this CRM in their next lock request.", manager, initial=True),
-        flag("listed", "The node's lock lists this CRM as a peer.", node, manager),
-        variable("count_end", Timer(lock), "When the node's lock expires on this CRM's clock.", node, manager),
-        flag("expiry_reported", "A listed CRM or a takeover has reported this lock's expiry.", node),
-        flag("peers_known", "The LRM has set a deadline for a confirmed lock.", node),
-        flag("needed", "The LRM needs this CRM's agreement to extend its lease.", node, manager),
-        flag("asked", "The LRM has an open request to extend its lease.", node),
-        variable("asked_deadline", Timer(watchdog), "The deadline that this request allows.", node),
-        flag("agreed", "This CRM has agreed to the LRM's open request.", node, manager),
-        variable("requester", Ref(node, none=True), "The node whose request the CRM answers.", manager),
-        flag("late_renewal", "A lock request without an answer may still take effect.", node),
-        flag("late_other_lifetime", "That request names the lifetime of the second timing.", node),
-        flag("late_listed", "That request lists this CRM.", node, manager),
-        flag("kept", "The LRM may restart the service without a request.", node, service),
-        flag("grace_due", "LRMs name a grace period in their next lock request."),
-        flag("late_grace", "The lock request without an answer names a grace period.", node),
-        flag("has_grace", "The node's lock names a grace period.", node),
-        variable("grace_end", Timer(lock + grace), "When such a lock expires on every clock.", node),
-        flag("limited", "The LRM has sent a grace period in or since its confirmed lock.", node),
-        variable("last_deadline", Timer(watchdog + grace), "The latest deadline to which such an LRM extends.", node),
     ]
 
 

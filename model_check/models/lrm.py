@@ -16,7 +16,7 @@ from hacore.core.protocol.tables import (
 from hacore.core.protocol.tables import lrm_table as protocol
 from model_check.language.expr import FALSE, TIMER_OFF, TRUE, Expr, any_of, is_ahead, ite, lift
 from model_check.language.model import ActionBody
-from model_check.models import fault_episodes, late_calls, leases
+from model_check.models import fault_episodes, leases
 from model_check.models.fields import JOB, RELEASE_MODES, Cluster, is_marked, is_unknown_to_lrm
 from model_check.models.master_plans import invalidate_late_release, relies_on_lock
 from model_check.models.rows import UNKNOWN, Outcomes, TableSemantics, Truth, assign, do_nothing, unknown_if
@@ -159,8 +159,6 @@ def _list_facts(c: Cluster, n: Expr) -> dict[Fact, Truth]:
         protocol.NOTHING_LEFT: c.nothing_left[n],
         protocol.RESET_NEEDED: c.reset_needed[n],
         protocol.KILL_DUE: UNKNOWN,
-        protocol.PEERS_KNOWN: unknown_if(c.peers_known[n]),
-        protocol.PEERS_AGREED: unknown_if(leases.is_agreed(c, n)),
         protocol.UPKEEP_READY: unknown_if(c.some(lambda s: _needs_upkeep(c, n, s))),
         protocol.GUARD_ATTEMPTS_LEFT: unknown_if(shuts_down),
         protocol.SERVICES_LEFT: unknown_if(shuts_down),
@@ -284,8 +282,8 @@ def _list_effects() -> dict[Action, ActionBody | Outcomes]:
         protocol.CHOOSE_STOP: _choose_stop,
         protocol.CHOOSE_UPKEEP: _choose_upkeep,
         protocol.OPEN_WATCHDOG: {"": _open, "(refused)": _open_refused},
-        protocol.KEEP_ALIVE: {"": _keep_alive, "(refused)": _keep_alive_refused, "(timed out)": _time_out_keep_alive},
-        protocol.CLOSE_WATCHDOG: {"": _close, "(too late)": _close_late, "(timed out)": _time_out_close},
+        protocol.KEEP_ALIVE: {"": _keep_alive, "(refused)": _keep_alive_refused},
+        protocol.CLOSE_WATCHDOG: {"": _close, "(too late)": _close_late},
         protocol.TAKE_LOCK: lock_outcomes,
         protocol.RENEW_LOCK: lock_outcomes,
         protocol.RELEASE_LOCK: {"": _release, "(lost)": do_nothing, "(late)": _release_late},
@@ -297,8 +295,7 @@ def _list_effects() -> dict[Action, ActionBody | Outcomes]:
         },
         protocol.SPAWN_WORKER: _spawn,
         protocol.STOP_UNGUARDED: {"": _stop_all, "(pending)": do_nothing},
-        protocol.ASK_PEERS: leases.ask,
-        protocol.EXTEND_DEADLINE: {"": _extend, "(refused)": _not_extend, "(timed out)": _time_out_extension},
+        protocol.EXTEND_DEADLINE: {"": _extend, "(refused)": _forget_acceptance},
         protocol.KILL_SERVICES: {
             "": _kill,
             "(fails)": _fail_to_kill,
@@ -310,31 +307,10 @@ def _list_effects() -> dict[Action, ActionBody | Outcomes]:
     }
 
 
-def _time_out_extension(c: Cluster, n: Expr) -> None:
-    c.when(c.has("late_watchdog_calls"), is_ahead(c.asked_deadline[n]))
-    c.late_deadline[n] = c.asked_deadline[n]
-    leases.on_extension_timed_out(c, n)
-    _not_extend(c, n)
-
-
-def _time_out_close(c: Cluster, n: Expr) -> None:
-    """Disconnect, and continue as if the watchdog were closed."""
-    c.when(c.has("late_watchdog_calls"), c.armed[n])
-    c.orphaned[n] = c.late_close[n] = True
-    leases.forget(c, n)
-
-
 def _extend(c: Cluster, n: Expr) -> None:
     c.when(_deadline_movable(c, n), is_ahead(c.asked_deadline[n]))
+    c.reset_at[n] = c.reset_after(n, c.asked_deadline[n])
     c.watchdog_accepted[n] = True
-    late_calls.forget(c, n)
-    leases.extend(c, n)
-    leases.close_request(c, n)
-
-
-def _not_extend(c: Cluster, n: Expr) -> None:
-    c.watchdog_accepted[n] = False
-    leases.close_request(c, n)
 
 
 def _resume(c: Cluster, n: Expr) -> None:
@@ -342,7 +318,6 @@ def _resume(c: Cluster, n: Expr) -> None:
     c.when(c.orphaned[n], c.is_deadline_ahead(n))
     c.orphaned[n] = False
     c.watchdog_accepted[n] = True
-    late_calls.forget(c, n)
     c.stray_start[n, :] = lambda s: c.stray_start[n, s] | c.has_worker(n, s)
     end_workers(c, n)
 
@@ -353,7 +328,6 @@ def _open(c: Cluster, n: Expr) -> None:
         c.orphaned[n] = False
     else:
         c.when(~c.armed[n])
-    late_calls.forget(c, n)
     c.armed[n] = True
     c.reset_at[n] = c.reset_after(n, c.new_deadline(n))
     c.watchdog_accepted[n] = True
@@ -373,8 +347,6 @@ def _keep_alive(c: Cluster, n: Expr) -> None:
     c.when(_deadline_movable(c, n), is_ahead(c.next_deadline[n]))
     c.reset_at[n] = c.reset_after(n, c.next_deadline[n])
     c.watchdog_accepted[n] = True
-    late_calls.forget(c, n)
-    leases.on_deadline_renewed(c, n)
     fault_episodes.on_deadline_moved(c, n)
 
 
@@ -387,13 +359,10 @@ def _close(c: Cluster, n: Expr) -> None:
     c.when(_deadline_movable(c, n) | ~c.armed[n])
     c.armed[n] = False
     c.reset_at[n] = TIMER_OFF
-    late_calls.forget(c, n)
-    leases.forget(c, n)
 
 
 def _close_late(c: Cluster, n: Expr) -> None:
     c.when(c.armed[n] & ~_deadline_movable(c, n))
-    leases.forget(c, n)
 
 
 def _take_lock(c: Cluster, n: Expr) -> None:
@@ -407,14 +376,12 @@ def _grant_lock(c: Cluster, n: Expr) -> None:
     c.store_answer[n] = "granted"
     c.lock_unchanged[n] = True
     c.next_deadline[n] = c.new_deadline(n)
-    leases.on_lock_requested(c, n)
     fault_episodes.on_renewal_granted(c, n)
 
 
 def _refuse_lock(c: Cluster, n: Expr) -> None:
     """Record a refused or unanswered request, and the deadline that it would have allowed."""
     c.store_answer[n] = "refused"
-    leases.on_lock_requested(c, n)
     c.next_deadline[n] = c.new_deadline(n)
 
 
@@ -428,7 +395,6 @@ def _lose_lock_answer(c: Cluster, n: Expr) -> None:
 def _delay_lock(c: Cluster, n: Expr) -> None:
     c.when(c.has("late_requests"), c.has("lease_extension"))  # only the peers that it lists matter
     _refuse_lock(c, n)
-    leases.on_lock_delayed(c, n)
 
 
 def free_lock(c: Cluster, n: Expr) -> None:
@@ -568,12 +534,6 @@ def _fail_to_kill(c: Cluster, n: Expr) -> None:
 def _end_orphans(c: Cluster, n: Expr) -> None:
     end_workers(c, n)
     c.nothing_left[n] = True
-
-
-def _time_out_keep_alive(c: Cluster, n: Expr) -> None:
-    c.when(c.has("late_watchdog_calls"), is_ahead(c.next_deadline[n]))
-    c.late_deadline[n] = c.next_deadline[n]
-    c.watchdog_accepted[n] = False
 
 
 def _forget_call(c: Cluster, n: Expr) -> None:

@@ -23,7 +23,7 @@ from hacore.core.protocol.tables import (
 )
 from model_check.language.expr import FALSE, TRUE, Expr, ite
 from model_check.language.model import ActionBody
-from model_check.models import fault_episodes, search
+from model_check.models import fault_episodes
 from model_check.models.cached_writes import has_late_write
 from model_check.models.fields import OUTCOMES, RELEASE_MODES, Cluster, service_in_fence
 from model_check.models.rows import UNKNOWN, TableSemantics, Truth, row_conditions, unknown_if
@@ -63,7 +63,6 @@ def _service_facts(c: Cluster, s: Expr) -> dict[Fact, Truth]:
         service_table.RELEASE_OUTDATED: UNKNOWN,
         service_table.ARRIVED: UNKNOWN,
         service_table.FOLLOWED: c.followed[s],
-        service_table.RUNS_NOWHERE_ELSE: search.runs_nowhere_else(c, s),
         service_table.FOUND_ELSEWHERE: UNKNOWN,
         service_table.CHANGE_HELD_BACK: UNKNOWN,
         service_table.STOP_FAILED: outcome == "stuck",
@@ -131,7 +130,12 @@ def _disarm_facts(c: Cluster) -> dict[Fact, Truth]:
 
 
 def list_planned_rows(semantics: TableSemantics, rows: Iterable[Row]) -> list[Row]:
-    return [row for row in rows if changes_record(row) and not semantics.is_disabled(row)]
+    """Return the rows that can fire, and that change a record or have an action of a mechanism."""
+
+    def has_effect(row: Row) -> bool:
+        return changes_record(row) or not semantics.effects.keys().isdisjoint(row.do)
+
+    return [row for row in rows if has_effect(row) and not semantics.is_disabled(row)]
 
 
 def list_decisions(c: Cluster, plans: Mapping[str, TableSemantics]) -> Iterator[tuple[str, ActionBody]]:
@@ -189,6 +193,12 @@ def write_plan(c: Cluster, m: Expr, row: Row) -> None:
         c.disarm = row.target
 
 
+def perform(c: Cluster, m: Expr, actions: Iterable[Action]) -> None:
+    """Add what mechanisms do for these actions of a plan. For a service, ``n`` is its node before the row."""
+    for action in actions:
+        c.add_effects(action, m=m, n=c.plan_node[m], s=c.plan_service[m])
+
+
 def _write_service(c: Cluster, row: Row, s: Expr, m: Expr) -> None:
     changes_state = row.target != row.state
     c.state[s] = row.target
@@ -205,8 +215,8 @@ def _write_service(c: Cluster, row: Row, s: Expr, m: Expr) -> None:
         _write_holder(c, row, s, m)
     if c.has("moves_by_hand"):
         _write_handover(c, row, s)
-    if c.has("runs_elsewhere"):
-        search.write_arrival(c, row, s)
+    if c.has("runs_elsewhere") and changes_state and service_table.RECORD_ARRIVAL not in row.do:
+        c.arrived[s] = False
     if service_table.WANT_STOP in row.do:
         c.requested_state[s] = "stopped"
 

@@ -14,7 +14,8 @@ from hacore.core.protocol import properties
 from model_check.language.expr import Expr, implies
 from model_check.language.model import Context, Model
 from model_check.models.cached_writes import has_late_write
-from model_check.models.fields import Cluster, ClusterModel
+from model_check.models.configs import ModelConfig
+from model_check.models.fields import STARTING_JOBS, Cluster, ClusterModel
 
 
 @dataclass(frozen=True)
@@ -37,9 +38,25 @@ def list_formulas(model: Model, claimed: Iterable[Property]) -> dict[str, Expr]:
     return {prop.name: prop.formula(model) for prop in claimed}
 
 
+def has_copy(c: Cluster, n: Expr, s: Expr) -> Expr:
+    """Whether the service runs on the node, and is no leftover of a variant."""
+    return c.runs[n, s] & ~c.is_leftover(n, s)
+
+
 def runs_managed(c: Cluster, n: Expr, s: Expr) -> Expr:
     """Whether the service runs on the node, except after a move without hacore that its record has yet to follow."""
-    return c.runs[n, s] & (c.holder[s] != n) & (c.moved_to[s] != n)
+    return has_copy(c, n, s) & (c.holder[s] != n) & (c.moved_to[s] != n)
+
+
+def has_anything(c: Cluster, n: Expr, s: Expr) -> Expr:
+    """Whether the node has a copy of the service, a write of it, or anything that may start it without a request."""
+    may_act = c.has_worker(n, s) | c.job_pending[n, s] | c.kept[n, s] | c.stray_start[n, s]
+    return c.runs[n, s] | has_late_write(c, n, s) | may_act
+
+
+def is_such_job(c: Cluster, n: Expr, s: Expr, job: Expr, *kinds: str) -> Expr:
+    """Whether a job is of one of these kinds. A leftover's start does not count, but its live move does."""
+    return job.isin(*kinds) & ~(c.is_leftover(n, s) & (job == "start"))
 
 
 def halts_without_shutdown(c: Cluster, n: Expr, s: Expr) -> Expr:
@@ -48,18 +65,19 @@ def halts_without_shutdown(c: Cluster, n: Expr, s: Expr) -> Expr:
 
 
 def single_owner(c: Cluster, s: Expr, n: Expr, k: Expr) -> Expr:
-    return (n == k) | ~c.runs[n, s] | (~c.runs[k, s] & (c.unmanaged_copy[s] != k))
+    return (n == k) | ~has_copy(c, n, s) | (~has_copy(c, k, s) & (c.unmanaged_copy[s] != k))
 
 
 def no_late_write(c: Cluster, n: Expr, s: Expr) -> Expr:
     is_free = c.state[s].isin("recovery", "stopped", "request_start")
     is_kept = ((c.node_of[s] == n) & ~is_free) | (c.holder[s] == n)
-    return implies(has_late_write(c, n, s), is_kept & c.every(lambda k: (k == n) | ~c.runs[k, s]))
+    may_arrive = has_late_write(c, n, s) & ~c.is_leftover(n, s)
+    return implies(may_arrive, is_kept & c.every(lambda k: (k == n) | ~has_copy(c, k, s)))
 
 
 def fence_before_recover(c: Cluster, s: Expr) -> Expr:
     def starting(n: Expr) -> Expr:
-        return c.has_worker(n, s) & c.worker_job[n, s].isin("start", "migrate")
+        return c.has_worker(n, s) & is_such_job(c, n, s, c.worker_job[n, s], *STARTING_JOBS)
 
     return implies(c.state[s] == "recovery", c.every(lambda n: ~runs_managed(c, n, s) & ~starting(n)))
 
@@ -136,11 +154,14 @@ NO_NEEDLESS_RESET = Property(*properties.NO_NEEDLESS_RESET, no_needless_reset)
 """Only a model with fault episodes knows whether a node is connected: :mod:`model_check.models.fault_episodes`."""
 
 
+def list_checked(config: ModelConfig) -> tuple[Property, ...]:
+    """Return the safety properties that an exploration of the configuration checks."""
+    return (*SAFETY_PROPERTIES, NO_NEEDLESS_RESET) if config.fault_episodes else SAFETY_PROPERTIES
+
+
 def add_safety(model: ClusterModel) -> ClusterModel:
     """Add the safety properties to a model's invariants, and return the model."""
-    model.invariants |= list_formulas(model, SAFETY_PROPERTIES)
-    if model.config.fault_episodes:
-        model.invariants[NO_NEEDLESS_RESET.name] = NO_NEEDLESS_RESET.formula(model)
+    model.invariants |= list_formulas(model, list_checked(model.config))
     return model
 
 

@@ -59,6 +59,11 @@ def do_nothing(_: Context) -> None:
     pass
 
 
+def apply_effect(c: Context, effect: ActionBody, *, checked: bool) -> None:
+    """Add an effect to a step. ``checked``: whether the row has ``given`` facts, for the effects that depend on it."""
+    c.apply(partial(effect, checked=checked) if "checked" in signature(effect).parameters else effect)
+
+
 def assign(name: str, value: object, over: str = "") -> ActionBody:
     """Return the effect that sets a field, at the parameters with the letters ``over``."""
     return lambda c: c.write(name, [*map(c.symbol, over)], value)
@@ -90,7 +95,7 @@ class TableSemantics:
     """Facts that never hold in this configuration, whatever ``facts`` has for them."""
 
     def truth_of(self, fact: Fact) -> ThreeValued:
-        """Return the meaning of a fact. A variant's new fact is unknown."""
+        """Return the meaning of a fact. A fact without one is unknown."""
         return ThreeValued.of(fact not in self.false_facts and self.facts.get(fact, UNKNOWN))
 
     def is_disabled(self, row: Row) -> bool:
@@ -215,7 +220,7 @@ def _add_row(model: Model, semantics: TableSemantics, table: Table, row: Row, fi
         over = semantics.require_state(c, row.state)
         c.when(fires, *_call_guards(semantics, row, name))
         for effect in effects:
-            c.apply(partial(effect, checked=bool(row.given)) if "checked" in signature(effect).parameters else effect)
+            apply_effect(c, effect, checked=bool(row.given))
         entered = semantics.on_enter(c, target, *over)
         if entered != row.state:
             c.write(semantics.state_field, over, entered)

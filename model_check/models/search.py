@@ -9,43 +9,48 @@ node, so one step stands for both the answer *absent* and that excuse.
 
 from __future__ import annotations
 
-from hacore.core.protocol.table import Row
-from hacore.core.protocol.tables import service_table
+from hacore.core.protocol.tables.service_table import RECORD_ARRIVAL, RUNS_NOWHERE_ELSE
 from model_check.language.expr import Expr
-from model_check.models.fields import Cluster, ClusterModel
+from model_check.models.fields import Cluster
+from model_check.models.meaning import Meaning
 from model_check.models.rows import UNKNOWN, Truth, unknown_if
 
+SEARCH = Meaning("The other nodes search for a new service.")
+SEARCH.reference("unmanaged_copy", "s", "Another node on which the new service runs.", to="n")
+SEARCH.flag("searched", "ns", "The node has not found the service for its current request, or is excused.")
+SEARCH.flag("arrived", "s", "The record notes that the service has come from another node.")
 
+
+@SEARCH.fact(RUNS_NOWHERE_ELSE)
 def runs_nowhere_else(c: Cluster, s: Expr) -> Truth:
-    """Return the meaning of RUNS_NOWHERE_ELSE. For a registered service, the registration may replace the answers."""
+    """For a registered service, the registration may replace the answers."""
     if not c.has("runs_elsewhere"):
         return UNKNOWN
     is_complete = c.every(lambda k: (c.node_of[s] == k) | c.searched[k, s])
     return unknown_if(is_complete | c.arrived[s] | (c.followed[s] & c.registered[s]))
 
 
-def write_arrival(c: Cluster, row: Row, s: Expr) -> None:
-    if service_table.RECORD_ARRIVAL in row.do:
-        c.arrived[s] = True
-    elif row.target != row.state:
-        c.arrived[s] = False
+@SEARCH.on(RECORD_ARRIVAL)
+def record_arrival(c: Cluster, s: Expr) -> None:
+    c.arrived[s] = c.has("runs_elsewhere")
 
 
-def add_actions(model: ClusterModel) -> None:
-    @model.event_if("runs_elsewhere")
-    def service_runs_elsewhere(c: Cluster, n: Expr, s: Expr) -> None:
-        """Choose the copy with which the service was configured. A registered service runs only at its holder."""
-        is_untouched = c.startable_by_hand[s] & ~c.arrived[s] & c.every(lambda m: c.plan_service[m] != s)
-        c.when(is_untouched, c.node_of[s] != n, ~c.searched[n, s], ~c.registered[s])
-        c.when(c.unmanaged_copy[s].is_none(), c.every(lambda k: ~c.runs[k, s]))
-        c.unmanaged_copy[s] = n
+@SEARCH.event(only_with="runs_elsewhere")
+def service_runs_elsewhere(c: Cluster, n: Expr, s: Expr) -> None:
+    """Choose the copy with which the service was configured. A registered service runs only at its holder."""
+    is_untouched = c.startable_by_hand[s] & ~c.arrived[s] & c.every(lambda m: c.plan_service[m] != s)
+    c.when(is_untouched, c.node_of[s] != n, ~c.searched[n, s], ~c.registered[s])
+    c.when(c.unmanaged_copy[s].is_none(), c.every(lambda k: ~c.runs[k, s]))
+    c.unmanaged_copy[s] = n
 
-    @model.event_if("runs_elsewhere")
-    def unmanaged_copy_ends(c: Cluster, s: Expr) -> None:
-        c.when(~c.unmanaged_copy[s].is_none())
-        c.unmanaged_copy[s] = None
 
-    @model.event_if("runs_elsewhere")
-    def search_finds_nothing(c: Cluster, n: Expr, s: Expr) -> None:
-        c.when(c.state[s] == "new", c.node_of[s] != n, c.unmanaged_copy[s] != n)
-        c.searched[n, s] = True
+@SEARCH.event(only_with="runs_elsewhere")
+def unmanaged_copy_ends(c: Cluster, s: Expr) -> None:
+    c.when(~c.unmanaged_copy[s].is_none())
+    c.unmanaged_copy[s] = None
+
+
+@SEARCH.event(only_with="runs_elsewhere")
+def search_finds_nothing(c: Cluster, n: Expr, s: Expr) -> None:
+    c.when(c.state[s] == "new", c.node_of[s] != n, c.unmanaged_copy[s] != n)
+    c.searched[n, s] = True

@@ -16,6 +16,7 @@ from model_check.language.expr import BOOL, FALSE, TRUE, Expr, ite, lift
 from model_check.language.model import ActionBody
 from model_check.models.cached_writes import flush_if_recorded, stop_and_flush, stop_without_flush
 from model_check.models.fields import OUTCOMES, Cluster
+from model_check.models.properties import has_anything
 from model_check.models.rows import UNKNOWN, Outcomes, TableSemantics, ThreeValued, Truth, unknown_if
 
 
@@ -95,7 +96,9 @@ def _list_stop_outcomes(effect: ActionBody) -> Outcomes:
 
 
 def _move(c: Cluster, n: Expr, s: Expr) -> None:
-    c.when(~c.target[s].is_none())
+    """A target that still has a leftover of the service accepts no second instance."""
+    target = c.target[s]
+    c.when(~target.is_none(), ~(c.is_leftover(target, s) & has_anything(c, target, s)))
     flush_if_recorded(c, n, s)
     c.runs[:, s] = lambda k: ite(c.target[s] == k, True, c.runs[k, s] & (k != n))
 

@@ -16,7 +16,7 @@ from hacore.core.protocol.table import ALWAYS, Row, Table
 from model_check.language.expr import Enum
 from model_check.language.ground import GroundModel
 from model_check.language.model import Action, Field
-from model_check.models import build_cluster_model
+from model_check.models import build_cluster_model, declare_cluster
 from model_check.models.configs import EVENT_BY_FACT, ModelConfig
 from model_check.models.fields import PLANNED_TABLES, ClusterModel
 from model_check.models.properties import Property, add_safety, list_formulas
@@ -98,7 +98,7 @@ class MutantModels:
 
         ``invariants``: checked in addition to the safety properties.
         """
-        model = ClusterModel(self.config, self.tables)
+        model = declare_cluster(self.config, self.tables)
         number = Enum(MUTANT_FIELD, (ORIGINAL, *map(str, range(len(deltas)))))
         model.fields = self.original.fields | {MUTANT_FIELD: Field(MUTANT_FIELD, number, chosen=True)}
         chosen = model.state().read(MUTANT_FIELD, ())

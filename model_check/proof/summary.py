@@ -7,11 +7,12 @@ from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.proof.counterexample import render
 from model_check.proof.induction import Obligation, ProofVerdict
 from model_check.proof.invariants import INVARIANTS
+from model_check.proof.invariants.leftovers import LEFTOVER_INVARIANTS
 from model_check.proof.theorem import ASSUMPTIONS
 from model_check.report.outcome import Verdict
 
 CLAIMED = {prop.name: prop.sentence for prop in SAFETY_PROPERTIES}
-SENTENCES = CLAIMED | {invariant.name: invariant.sentence for invariant in INVARIANTS}
+SENTENCES = CLAIMED | {invariant.name: invariant.sentence for invariant in (*INVARIANTS, *LEFTOVER_INVARIANTS)}
 
 
 def describe_obligation(obligation: Obligation) -> str:

@@ -8,17 +8,14 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
 from model_check.language.expr import Expr
 from model_check.models import build_cluster_model, extra_actions
-from model_check.models.configs import ANY_POLICY, EVENTS, ModelConfig
+from model_check.models.configs import PROOF_CONFIG
 from model_check.models.fields import ClusterModel
 from model_check.models.properties import SAFETY_PROPERTIES, list_formulas
 from model_check.proof.induction import Prover
 from model_check.proof.invariants import INVARIANTS
+from model_check.proof.invariants.leftovers import LEFTOVER_INVARIANTS
 from model_check.proof.invariants.new_states import view_as_own_states
 from model_check.variant import as_variant
-
-PROOF_CONFIG = ModelConfig("everything", "All events.", " ".join(EVENTS), generations=10**9, policy=ANY_POLICY)
-"""The configuration of the proof, which holds for any number of nodes, services and managers."""
-
 
 ASSUMPTIONS = {
     "Clocks": "Each node's clock never stops, and runs fast or slow by at most drift.",
@@ -107,9 +104,15 @@ def make_prover(
 
 def list_invariants(model: ClusterModel) -> dict[str, Expr]:
     """Return all that is proved of the model's tables: the properties, and the invariants that make them inductive."""
-    formulas = list_formulas(model, (*SAFETY_PROPERTIES, *as_variant(model.tables).invariants))
+    variant = as_variant(model.tables)
+    formulas = list_formulas(model, variant.claims)
     view = view_as_own_states(model, model.tables)
     for prop in SAFETY_PROPERTIES:
-        if (formula := prop.formula_in(view)) is not formulas[prop.name]:
+        if prop.name not in variant.replaces and (formula := prop.formula_in(view)) is not formulas[prop.name]:
             formulas[f"{prop.name} in new states"] = formula
-    return formulas | {invariant.name: invariant.formula_in(view) for invariant in INVARIANTS}
+    for invariant in (*INVARIANTS, *LEFTOVER_INVARIANTS) if model.leftovers else INVARIANTS:
+        if replacement := variant.replaces.get(invariant.name):
+            formulas[replacement.name] = replacement.formula(model)
+        else:
+            formulas[invariant.name] = invariant.formula_in(view)
+    return formulas

@@ -13,9 +13,8 @@ from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
-from model_check.models.properties import SAFETY_PROPERTIES
+from model_check.report.claims import describe_proved
 from model_check.report.outcome import Check, Figure, Step, Verdict, Violation, worst_verdict
-from model_check.variant import as_variant
 
 Metadata: TypeAlias = Mapping[str, Mapping[str, Figure]]
 """Facts about the whole run, by section title: versions, constants ..."""
@@ -57,10 +56,9 @@ def format_summary(checks: Sequence[Check], tables: Mapping[str, Table] = TABLES
     """State in sentences what the proof and the explorations among these checks have shown; "" if one has failed."""
     if worst_verdict(checks):
         return ""
-    lines = []
+    lines: list[str] = []
     if any((check.group, check.name) == ("prove", "invariants") for check in checks):
-        lines += ["Proved, for any number of nodes, services and masters:"]
-        lines += [f"  - {prop.sentence}" for prop in (*SAFETY_PROPERTIES, *as_variant(tables).invariants)]
+        lines += describe_proved(tables)
         lines += ["The proof rests on assumptions, which `hacore protocol prove --quiet` lists."]
     if any((check.group, check.name) == ("prove", "interlock") for check in checks):
         lines += [

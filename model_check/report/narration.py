@@ -14,12 +14,13 @@ from hacore.core.protocol import properties
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Fact, Row, Table
 from model_check.language.ground import GroundModel
-from model_check.language.model import Action, Field
+from model_check.language.model import Action, Field, Model
 from model_check.language.state_encoding import Instance
 from model_check.models.fields import PLANNED_TABLES, ClusterModel
 from model_check.report.causes import Situation, as_clause, describe_fact
 from model_check.report.changed_rows import mark_steps
 from model_check.report.lanes import assign_lanes
+from model_check.report.open_facts import describe_open_facts
 from model_check.report.ordinary_start import START_STEPS, summarise_start
 from model_check.report.outcome import Step, Violation
 from model_check.variant import as_variant
@@ -154,12 +155,15 @@ def narrate(
         situation.advance(step, instance)
         actions.append((instance.action.name, instance.binding))
         version = old if old and step.name.endswith(", old") else tables
-        steps.append(assign_lanes(_describe_step(step, instance, version, situation), instance.binding, version))
+        steps.append(
+            assign_lanes(_describe_step(step, instance, version, situation, ground.model), instance.binding, version)
+        )
     steps = mark_steps(steps, tables, old)
     ordinary, start = summarise_start(steps[: len(violation.steps)], actions)
     steps[ordinary:] = (replace(step, is_ordinary=False) for step in steps[ordinary:])
     fields = {slot.field.name: slot.field for slot in ground.variable_slots}
-    own_sentences = {invariant.name: invariant.sentence for invariant in as_variant(tables).invariants}
+    variant = as_variant(tables)
+    own_sentences = {its.name: its.sentence for its in (*variant.invariants, *variant.replaces.values())}
     return replace(
         violation,
         sentence=own_sentences.get(violation.property, violation.sentence),
@@ -186,7 +190,11 @@ def abridge(violation: Violation) -> Violation:
 
 def _shorten(step: Step) -> Step:
     """Leave out the fields that the step's sentence does not mention."""
-    changes = {place: change for place, change in step.changes.items() if _field_name(place) in EFFECTS}
+    changes = {
+        place: change
+        for place, change in step.changes.items()
+        if _field_name(place) in EFFECTS or f"sets {place} " in step.sentence
+    }
     return replace(step, changes=changes or dict(list(step.changes.items())[:1]))
 
 
@@ -202,7 +210,9 @@ def _legend_key(field: Field) -> str:
     return f"{field.name}[{','.join(domain.name.lower() for domain in field.domains)}]" if field.domains else field.name
 
 
-def _describe_step(step: Step, instance: Instance, tables: Mapping[str, Table], situation: Situation) -> Step:
+def _describe_step(
+    step: Step, instance: Instance, tables: Mapping[str, Table], situation: Situation, model: Model
+) -> Step:
     """Return the step with its sentence. ``situation``: the one after the step."""
     action, binding = instance.action, instance.binding
     rows = {row.id: row for table in tables.values() for row in table.rows}
@@ -211,12 +221,14 @@ def _describe_step(step: Step, instance: Instance, tables: Mapping[str, Table], 
         return replace(step, sentence=sentence, is_ordinary=action.name in START_STEPS)
     row, effects = rows[step.row], list(_describe_effects(step, situation.values))
     fired = [row, *(rows[tag] for tag in sorted(action.tags) if tag in rows)]
+    effects += _describe_variants_fields(step, tables)
     notes = [sentence for mark, sentence in CALL_FAULTS.items() if mark in action.name]
     _, planned = step.changes.get(f"plan[{binding.get('m')}]", ("", ""))
     if planned.startswith(PLANNED_TABLES):
         fired.append(rows[planned])
         effects.append(_describe_decision(rows[planned], binding, situation))
     notes += (sentence for fired_row in fired for sentence in _describe_edits(fired_row))
+    notes += describe_open_facts(fired, tables, model)
     actor = ACTORS[row.id.partition(".")[0]].format_map(binding)
     sentence = f"{actor} {' and '.join(effects) or _describe_row(row, binding, situation)}."
     named = (word for word in action.name.split() if word in rows)
@@ -248,6 +260,13 @@ def _describe_effects(step: Step, state: Mapping[str, str]) -> Iterator[str]:
             job = state.get(f"worker_job[{','.join(indices)}]", "start")
             next_job = state.get(f"job_kind[{','.join(indices)}]", "start")
             yield phrase.format(*indices, old=old, new=new, job=job, next_job=next_job)
+
+
+def _describe_variants_fields(step: Step, tables: Mapping[str, Table]) -> Iterator[str]:
+    names = {field.name for meaning in as_variant(tables).meanings for field in meaning.fields}
+    for place, (_, new) in step.changes.items():
+        if _field_name(place) in names:
+            yield f"sets {place} to {new}"
 
 
 def _describe_row(row: Row, binding: Mapping[str, int], situation: Situation) -> str:

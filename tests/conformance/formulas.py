@@ -14,11 +14,9 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.tables import QUORATE
 from model_check.language.expr import Expr, Timer, all_of, any_of, value_of
 from model_check.language.model import Action, Field, Model
-from model_check.models import build_cluster_model, build_semantics, parts
-from model_check.models.configs import SHUTDOWN_POLICIES
-from model_check.models.fields import ClusterModel
+from model_check.models import build_cluster_model, build_semantics, declare_cluster, parts
+from model_check.models.configs import PROOF_CONFIG, SHUTDOWN_POLICIES
 from model_check.models.rows import UNKNOWN, ThreeValued
-from model_check.proof.theorem import PROOF_CONFIG
 
 Index: TypeAlias = tuple[Any, ...]
 Values: TypeAlias = dict[str, dict[Index, Any]]
@@ -141,7 +139,7 @@ class Formulas:
         self.fields = model.fields | part_model.fields
         self.context = model.state()
         configs = (replace(PROOF_CONFIG, policy=policy) for policy in SHUTDOWN_POLICIES)
-        by_policy = [build_semantics(ClusterModel(config).state()) for config in configs]
+        by_policy = [build_semantics(declare_cluster(config).state()) for config in configs]
         for semantics in by_policy:
             semantics["part"] = parts.build_semantics(part_model.state())
         self.semantics = by_policy[0]

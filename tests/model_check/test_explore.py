@@ -248,3 +248,8 @@ except MemoryError as error:
 """
     done = run_captured(python_words(script), check=True)
     assert done.stdout.startswith("no memory for more than 0 states")
+
+
+def test_next_word_does_not_undo_a_change_of_the_highest_bit_in_the_hash() -> None:
+    states = np.array([[0, 0], [1 << 63, 1 << 63 | 1 << 31]], np.uint64)
+    assert len(state_set.StateSet(states).states) == 2

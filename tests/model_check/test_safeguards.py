@@ -27,11 +27,11 @@ from model_check.checks.reviewed_rows import REVIEWED_PATH, format_rows
 from model_check.checks.safeguards import check_safeguards
 from model_check.declarations import DECLARATIONS, Irrelevant, Modelled, Safeguard, list_declared
 from model_check.language.expr import FALSE, TRUE
-from model_check.models import MODELLED_TABLES, build_semantics
-from model_check.models.fields import PLANNED_TABLES, ClusterModel
+from model_check.models import MODELLED_TABLES, build_semantics, declare_cluster
+from model_check.models.configs import PROOF_CONFIG
+from model_check.models.fields import PLANNED_TABLES
 from model_check.models.master_plans import WRITING_ACTIONS
 from model_check.models.rows import UNKNOWN
-from model_check.proof.theorem import PROOF_CONFIG
 from model_check.report.formats import format_check
 from model_check.report.outcome import Verdict
 from model_check.variant import Variant
@@ -61,7 +61,7 @@ def test_reviewed_rows_are_the_current_ones() -> None:
 @pytest.mark.parametrize("name", MODELLED_TABLES)
 def test_declarations_agree_with_the_proof(name: str) -> None:
     """The proof must cover both values of an irrelevant fact, and must know something about a modelled one."""
-    semantics = build_semantics(ClusterModel(replace(PROOF_CONFIG, policy="freeze")).state())[name]
+    semantics = build_semantics(declare_cluster(replace(PROOF_CONFIG, policy="freeze")).state())[name]
     truths = {str(fact): semantics.truth_of(fact) for fact in semantics.facts}
     for fact in list_declared(name, Modelled) & set(map(str, TABLES[name].facts)) - {"POLICY_FREEZE", "POLICY_MIGRATE"}:
         assert {truths[fact].may, truths[fact].must} - {TRUE, FALSE}, fact

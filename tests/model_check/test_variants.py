@@ -27,9 +27,10 @@ from model_check.proof.theorem import make_prover
 from model_check.report.outcome import Check, Verdict
 from tests.model_check.changed_tables import add_waiting_state, change_row, replace_rows
 from tests.support.protocol_command import run_protocol
-from tests.support.variant_tutorial import save_files
+from tests.support.repository import ROOT
 
 APPROVED = read_fact("APPROVED", "An operator has agreed.")
+APPROVAL = ROOT / "docs/examples/approval.py"
 PAGE = local_action("PAGE", "Page an operator.")
 MOVE = SERVICE.by_id["service.started.move"]
 PHASE_ROW = state_row("service.late.stay", ALWAYS, "started")
@@ -63,6 +64,14 @@ def test_safe_variant_passes_the_quick_check(tables: Mapping[str, Table], tmp_pa
     answer = run_protocol("check", "--quick", "--quiet", "--tables", write_json(tables, tmp_path))
     assert answer.exit_code == 0, answer.output
     assert "Proved" in answer.output
+
+
+@pytest.mark.slow
+@pytest.mark.once
+def test_example_with_a_new_state_is_proved_with_its_own_invariant() -> None:
+    answer = run_protocol("check", "--quick", "--quiet", "--tables", APPROVAL)
+    assert answer.exit_code == 0, answer.output
+    assert "A service that waits for an approval runs nowhere." in answer.output
 
 
 @pytest.mark.slow
@@ -145,9 +154,8 @@ def test_own_invariant_is_an_obligation_of_the_proof(tmp_path: Path) -> None:
 
 
 def test_specification_is_compared_only_with_rows_that_it_describes(tmp_path: Path) -> None:
-    save_files(tmp_path)
     groups = {}
-    for path in (tmp_path / "approval.py", write_json(SAFE_VARIANTS["a new fact"], tmp_path)):
+    for path in (APPROVAL, write_json(SAFE_VARIANTS["a new fact"], tmp_path)):
         groups[path.suffix] = {
             job.group for job in CheckRun(Level.DEFAULT, TableSource(path), None, ResultCache()).list_jobs()
         }
@@ -208,7 +216,7 @@ def test_table_that_its_daemon_cannot_run_is_refused(tables: Mapping[str, Table]
         ("configs=[ModelConfig('mine', '', 'move', reaches='move')]", "write a tuple"),
         ("SERVICE, SERVICE.replace_rows({})", "variant.py:3: TableError: there are two tables 'service'"),
         ("SERVICE.copy_row('service.nope')", "variant.py:3: TableError: table service: there is no row service.nope"),
-        (") and ModelConfig('mine', '', 'move'", "has invariants or configurations, but no variant"),
+        (") and ModelConfig('mine', '', 'move'", "has meanings, invariants or configurations, but no variant"),
         (");OTHER = Variant(", "defines 2 variants"),
     ],
 )

@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.support.processes import run_command
 from tests.support.repository import ROOT
 
 PAGE = (ROOT / "docs/protocol.md").read_text().partition("\n## Check your own idea\n")[2]
@@ -14,11 +15,12 @@ def save_files(directory: Path) -> None:
         (directory / name).write_text(code)
 
 
-def follow_commands(run: Callable[[str, int], str]) -> None:
+def follow_commands(run: Callable[[str, int], str], directory: Path) -> None:
     """``run`` gets the words after `hacore`, and the exit code that the page states; it returns the output."""
-    steps = re.findall(r"```sh\nhacore ([^\n]+)\n```(.*?)```text\n(.*?)```", PAGE, re.DOTALL)
-    assert len(steps) == 3
-    for words, prose, quoted in steps:
+    steps = re.findall(r"```sh\n([^`]*?)hacore ([^\n]+)\n```(.*?)```text\n(.*?)```", PAGE, re.DOTALL)
+    assert len(steps) == 4
+    for preparation, words, prose, quoted in steps:
+        run_command("sh", "-ec", preparation, cwd=directory)
         stated = re.search(r"exits with (\d+)", prose)
         output = " ".join(run(words, int(stated[1]) if stated else 0).split())
         for line in quoted.splitlines():

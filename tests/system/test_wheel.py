@@ -108,8 +108,8 @@ def test_export_as_tla(run_installed: Run) -> None:
 
 def test_tutorial_for_variants(run_installed: Run, home: Path) -> None:
     save_files(home)
-    follow_commands(run_installed)
-    assert "approval" in (home / "hasty.svg").read_text()
+    follow_commands(run_installed, home)
+    assert "LEASE_OVER has no meaning" in (home / "early.svg").read_text()
 
 
 def test_checks_that_need_the_specification(run_installed: Run) -> None:

@@ -7,10 +7,9 @@ from collections.abc import Iterator
 from hacore_lab.diagrams.render import markdown_table
 from model_check.declarations import DECLARATIONS, Declaration, Irrelevant, Safeguard
 from model_check.language.expr import Enum
-from model_check.models.configs import EVENTS
-from model_check.models.fields import ClusterModel
+from model_check.models import declare_cluster
+from model_check.models.configs import EVENTS, PROOF_CONFIG
 from model_check.models.properties import REACHABILITY_PROPERTIES
-from model_check.proof.theorem import PROOF_CONFIG
 
 MAX_VALUES_SHOWN = 12
 
@@ -24,7 +23,7 @@ def model_page() -> Iterator[str]:
     yield from markdown_table(("name", "meaning"), reachable)
     yield from ("## Fields", "")
     rows = []
-    for field in ClusterModel(PROOF_CONFIG).fields.values():
+    for field in declare_cluster(PROOF_CONFIG).fields.values():
         index = ", ".join(domain.name[0].lower() for domain in field.domains)
         meaning = field.sentence
         if isinstance(field.type, Enum) and len(field.type.values) <= MAX_VALUES_SHOWN:

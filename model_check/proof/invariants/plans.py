@@ -12,9 +12,9 @@ from hacore.core.protocol import properties
 from hacore.core.protocol.table import Fact, Row
 from hacore.core.protocol.tables import FENCED
 from hacore.core.protocol.tables.node_table import FREE_LOCK
-from hacore.core.protocol.tables.service_table import ADOPT_CONFIGURED_NODE, ASSIGN_HOLDER, NODE_OFF, SUCCEEDED
-from model_check.language.expr import Expr, all_of, has_passed, implies
-from model_check.models.fields import Cluster
+from hacore.core.protocol.tables.service_table import ADOPT_CONFIGURED_NODE, ASSIGN_HOLDER, NODE_OFF, SERVICE, SUCCEEDED
+from model_check.language.expr import Expr, all_of, any_of, has_passed, implies
+from model_check.models.fields import STARTING_JOBS, Cluster
 from model_check.models.master_plans import (
     NODE_CHANGING_ACTIONS,
     PLACING_ACTIONS,
@@ -26,12 +26,12 @@ from model_check.models.properties import Property, arriving, has_one_token
 from model_check.proof.invariants.predicates import (
     STOPPING_STATES,
     RowTest,
-    about_to_start,
     about_to_write,
     can_write,
     freeze_acknowledged,
     guarding,
     is_thaw,
+    job_chosen,
     list_rows,
     may_run,
     release_in_flight,
@@ -86,7 +86,8 @@ def is_failed_live_move(row: Row) -> bool:
 def nothing_started_since_off(c: Cluster, n: Expr, s: Expr) -> Expr:
     """Whether the node was off and its LRM has not held its lock since, so that it has started nothing."""
     only_stops = ~c.has_worker(n, s) | (c.worker_job[n, s] == "halt")
-    idle = ~guarding(c, n) & ~renewal_granted(c, n) & only_stops & ~about_to_start(c, n, s)
+    may_start = (job_chosen(c, n, s) & c.job_kind[n, s].isin(*STARTING_JOBS)) | c.kept[n, s]  # also as a leftover
+    idle = ~guarding(c, n) & ~renewal_granted(c, n) & only_stops & ~may_start
     is_absent = ~can_write(c, n, s) & implies(c.node_of[s] == n, ~c.startable_by_hand[s])
     return idle & ~c.peers_known[n] & (is_absent | (arriving(c, n, s) & (c.node_of[s] != n)))
 
@@ -102,6 +103,13 @@ def plan_matches(c: Cluster, m: Expr) -> Expr:
 
     has_service = implies(c.plan[m].isin(*table.by_id), ~c.plan_service[m].is_none())
     return all_of(starmap(begins, table.by_state.items())) & has_service
+
+
+def has_ended_on_new_evidence(c: Cluster, m: Expr, s: Expr) -> Expr:
+    """Whether the service runs nowhere, if a master is about to recover it because of a variant's own fact."""
+    new_facts = [fact for fact in c.model.facts if fact not in SERVICE.facts]
+    planned = any_of(is_planned(c, m, s, lambda row: row.target == "recovery", needs=fact) for fact in new_facts)
+    return implies(planned & c.seen_lock_unchanged[m], runs_nowhere(c, s))
 
 
 def plan_frees_lock(c: Cluster, m: Expr) -> Expr:
@@ -180,6 +188,11 @@ PLAN_INVARIANTS = (
             is_planned(c, m, s, is_any, needs=NODE_OFF) & c.seen_lock_unchanged[m] & (c.node_of[s] == n),
             nothing_started_since_off(c, n, s) & (c.plan_node[m] == n),
         ),
+    ),
+    Property(
+        "PlanHasOwnEvidence",
+        "A service that is about to be recovered because of a variant's own fact runs nowhere, and is not started.",
+        has_ended_on_new_evidence,
     ),
     Property(
         "PlanFollowsHolder",

@@ -12,7 +12,7 @@ from model_check.language.expr import Expr, any_of, is_ahead, is_no_later
 from model_check.models.cached_writes import has_late_write
 from model_check.models.fields import RELEASE_MODES, STARTING_JOBS, Cluster
 from model_check.models.lrm import JOB_KIND_BY_STATE
-from model_check.models.properties import arriving
+from model_check.models.properties import arriving, is_such_job
 from model_check.proof.invariants.new_states import find_like_states, list_needed_facts
 
 HOLDING_STATES = tuple(
@@ -78,7 +78,8 @@ def is_thaw(row: Row) -> bool:
 
 def can_write(c: Cluster, n: Expr, s: Expr) -> Expr:
     """Whether the service runs on the node, or has left a write there. In the invariants, both count as running."""
-    return (c.runs[n, s] | has_late_write(c, n, s)) & (c.holder[s] != n) & (c.moved_to[s] != n)
+    is_exempt = (c.holder[s] == n) | (c.moved_to[s] == n) | c.is_leftover(n, s)
+    return (c.runs[n, s] | has_late_write(c, n, s)) & ~is_exempt
 
 
 def shielded(c: Cluster, n: Expr) -> Expr:
@@ -142,8 +143,9 @@ def about_to_start(c: Cluster, n: Expr, s: Expr) -> Expr:
 
 def has_job(c: Cluster, n: Expr, s: Expr, *jobs: str) -> Expr:
     """Whether a worker on this node has such a job, or the LRM may start one that has without reading anything."""
-    worker = c.has_worker(n, s) & c.worker_job[n, s].isin(*jobs)
-    return worker | (job_chosen(c, n, s) & c.job_kind[n, s].isin(*jobs)) | (c.kept[n, s] & ("start" in jobs))
+    worker = c.has_worker(n, s) & is_such_job(c, n, s, c.worker_job[n, s], *jobs)
+    chosen = job_chosen(c, n, s) & is_such_job(c, n, s, c.job_kind[n, s], *jobs)
+    return worker | chosen | (c.kept[n, s] & ~c.is_leftover(n, s) & ("start" in jobs))
 
 
 def job_chosen(c: Cluster, n: Expr, s: Expr) -> Expr:

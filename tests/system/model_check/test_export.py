@@ -18,7 +18,6 @@ from model_check.models.configs import LONG_REFINEMENT_CONFIGS, REFINEMENT_CONFI
 from model_check.tla.tlc import SPEC_DIR, find_jar, find_java
 from tests.support.json_answers import ask
 from tests.support.repository import ROOT
-from tests.support.variant_tutorial import save_files
 
 NO_ERROR = "Model checking completed. No error has been found."
 PASSING = {config.name for config in read_configs() if not config.must_fail} - {"MCSimulation"}
@@ -113,8 +112,7 @@ def test_unsafe_tables_violate_an_invariant_and_the_specification(tmp_path: Path
 @pytest.mark.timeout(600)
 def test_variant_brings_its_rows_invariants_and_configurations(tmp_path: Path) -> None:
     variant, directory = tmp_path / "wrong_invariant.py", tmp_path / "tla"
-    save_files(tmp_path)
-    approval = (tmp_path / "approval.py").read_text()
+    approval = (ROOT / "docs/examples/approval.py").read_text()
     variant.write_text(approval.replace("~runs_managed(c, n, s)", "runs_managed(c, n, s)"))
     ask(ExportChange, 0, "protocol", "tables", "--tla", directory, "--tables", variant)
     assert "Invariant DownWhileWaiting is violated" in run_plain_tlc(directory, "VariantOneOfThree")
