@@ -147,6 +147,15 @@ def test_failed_power_on_is_reported_and_not_repeated(behaviour: str) -> None:
     assert cluster.is_running(*cluster.sids)
 
 
+def test_confirmation_counts_after_a_failed_power_on() -> None:
+    cluster = FencedCluster()
+    cluster.devices.power_on_behaviours = ["fails"]
+    cluster.lose_victim()
+    cluster.wait_until(90, lambda: cluster.list_events("power_on_failed"))
+    cluster.confirm_off(cluster.victim)
+    cluster.assert_stays_off("an operator has fenced it")
+
+
 def test_power_off_that_comes_after_the_failover_is_undone() -> None:
     cluster = FencedCluster(seed=2)
     cluster.devices.behaviours = ["late"]

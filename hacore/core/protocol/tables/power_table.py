@@ -96,6 +96,7 @@ POWER = Table(
         state_row("power.kept_off.stay", ALWAYS, "kept_off"),
         state_row("power.switched_on.back", RETURNED, "on", NOTE_SEEN),
         state_row("power.switched_on.cut", NEW_CUT, "off"),
+        state_row("power.switched_on.command", OPERATOR_KEEPS_OFF, "commanded", why="its power may be cut again"),
         state_row("power.switched_on.wait", ALWAYS, "switched_on"),
     ),
 )
