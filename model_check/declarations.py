@@ -170,6 +170,10 @@ _SERVICE = (
         ASSIGN_TARGET_NODE ASSIGN_FOUND_NODE ASSIGN_HOLDER ADOPT_CONFIGURED_NODE NEW_REQUEST_ID ACKNOWLEDGE
         RECORD_FOLLOWED""",
     ),
+    Modelled(
+        "The model of chosen fencing has failed stops, the service's setting, and the votes of the other nodes.",
+        "CLEANUP_FAILED FENCE_IF_STUCK",
+    ),
     Safeguard(
         "Other starters",
         "The model has the search for one copy of a new service, but none on a lost node, and no shared disk.",
@@ -206,10 +210,10 @@ _SERVICE = (
         permissions="STOP_REQUESTED MIGRATE_REQUESTED RELOCATE_REQUESTED LIVE_MIGRATABLE",
     ),
     Irrelevant(
-        "They decide only whether and when a service is moved, retried or fenced. The proof allows each choice.",
-        """REBALANCE LACKS_ROOM MOVE_PAUSED NODE_ONLINE CLEANUP_FAILED FENCE_IF_STUCK STOP_CHOSEN STOP_TRIED
-        ARRIVED START_RECORDED RECORD_FAILURE RECORD_FAILED_MOVE RECORD_FAILED_STOP RECORD_FAILED_CYCLE CLEAR_FAILURES
-        RECORD_STOP_TRIED CLEAR_STOP_TRIED RECORD_HOME_NODE""",
+        "They decide only whether and when a service is moved or retried. The proof allows each choice.",
+        """REBALANCE LACKS_ROOM MOVE_PAUSED NODE_ONLINE STOP_CHOSEN STOP_TRIED ARRIVED START_RECORDED RECORD_FAILURE
+        RECORD_FAILED_MOVE RECORD_FAILED_STOP RECORD_FAILED_CYCLE CLEAR_FAILURES RECORD_STOP_TRIED CLEAR_STOP_TRIED
+        RECORD_HOME_NODE""",
     ),
     Irrelevant(
         "They only inform operators.",
@@ -222,11 +226,11 @@ _NODE = (
         "The cluster's model has the node's lock, its LRM's mode, and its services.",
         "SERVICES_IN_FENCE FENCED MAINTENANCE_REQUESTED LRM_MAINTENANCE LRM_LEAVING FREE_LOCK",
     ),
+    Modelled("The model of chosen fencing has nodes that are late, and nodes that are lost.", "ONLINE BLOCKS_START"),
     Irrelevant(
         "A service may be placed on any node, because an LRM starts it only while it holds its lock.",
-        "ONLINE MEMBER ABSENCE_TIMEOUT",
+        "MEMBER ABSENCE_TIMEOUT",
     ),
-    Irrelevant("A mark only makes the node give up its lock, so any node may get one.", "BLOCKS_START"),
 )
 
 _DISARM = (
@@ -245,27 +249,10 @@ _DISARM = (
 )
 
 _POWER = (
-    Safeguard(
-        "Other starters",
-        "A machine stays off if something else may start a service there, or if operators may have moved services.",
-        hazards="OTHER_STARTER CLUSTER_HALTED",
-        permissions="FAILOVER_DONE",
-        risks="RECORD_POWER_ON",
-    ),
-    Safeguard(
-        "Confirmations",
-        "A machine that an operator has fenced, or confirmed to be off, must stay off.",
-        hazards="OPERATOR_FENCES CUT_COMMANDED",
-    ),
-    Safeguard(
-        "Old machines",
-        "A machine that has left the cluster, or has an old store, must not be switched on.",
-        hazards="LEFT_BEHIND",
-        permissions="MEMBER",
-    ),
-    Irrelevant(
-        "They decide only whether and when another machine is switched on. The models let it boot at any time.",
-        "NEW_CUT BEING_FENCED ONLINE RETURNED POWER_ON_WANTED DEVICES_KNOWN SWITCHED_ON_TODAY NOTE_SEEN",
+    Modelled(
+        "The power table's model has the machine, its power cuts, the operator's commands, and these obstacles.",
+        """NEW_CUT RETURNED OPERATOR_FENCES BEING_FENCED CUT_COMMANDED ONLINE MEMBER LEFT_BEHIND POWER_ON_WANTED
+        DEVICES_KNOWN SWITCHED_ON_TODAY OTHER_STARTER CLUSTER_HALTED FAILOVER_DONE NOTE_SEEN RECORD_POWER_ON""",
     ),
     Irrelevant("It only informs operators.", "WITHHOLD"),
 )
@@ -280,54 +267,24 @@ _WORKER = (
         "The cluster's model has the writes that a service leaves when it ends, and the flush that waits for them.",
         "UNFLUSHED STOP_SERVICE STOP_FOR_RESTART FLUSH_WRITES",
     ),
-    Safeguard(
-        "Stopped services",
-        "In the model, a probe finds all that runs. A real one can miss what a failed start, stop or move has left.",
-        hazards="BROKEN",
-        permissions="STOP_DONE MOVE_DONE",
-        actions="STOP_MEMBERS",
-        sequels="STOP_DONE MOVE_DONE",
-    ),
-    Safeguard(
-        "Locks and data",
-        "The model has neither operations that lock a service nor data on a single node.",
-        hazards="BUSY OPERATION_RUNS PINNED DATA_TO_SEND",
-        permissions="URGENT RECOVERED",
-        actions="SEND_DATA",
-        risks="ABORT_OPERATION REMOVE_LOCK",
-    ),
-    Safeguard(
-        "Other starters",
-        "A service that was removed may have been added again on another node, which the model lacks.",
-        permissions="ASSIGNED_HERE",
-    ),
-    Safeguard(
-        "Facts and actions",
-        "The models take it that a worker neither starts nor moves the service in these cases, or leaves it alone.",
-        hazards="IN_ERROR WANT_GUARDED AT_TARGET TARGET_OVERDUE START_WITHHELD",
-        risks="MOVE_SERVICE",
+    Modelled(
+        "The worker's own model has what a failure leaves of a service, locks, local data, and the limits of a job.",
+        """BROKEN MEMBER_FAILED KNOWN_DOWN STOP_DONE MOVE_DONE BUSY OPERATION_RUNS URGENT RECOVERED PINNED DATA_TO_SEND
+        ASSIGNED_HERE IN_ERROR WANT_GUARDED AT_TARGET TARGET_OVERDUE START_WITHHELD STOP_MEMBERS MOVE_SERVICE SEND_DATA
+        ABORT_OPERATION REMOVE_LOCK""",
     ),
     Irrelevant(
         "They decide only how often and how a service is restarted on its own node. The proof allows each choice.",
-        "RESTART_DUE CRASH_LOOPING RETRIES_LEFT START_TIMED_OUT REPAIRABLE MEMBER_FAILED KNOWN_DOWN",
+        "RESTART_DUE CRASH_LOOPING RETRIES_LEFT START_TIMED_OUT REPAIRABLE",
     ),
 )
 
 _PART = (
     Modelled(
-        "The model of the parts has the monitors' answers, the records, the worker's request and the order of parts.",
+        "The model of the parts has monitors, records, the worker's request, actions that take time, and the order.",
         """SEEN_ABSENT SEEN_BROKEN SEEN_STARTING SEEN_RUNNING NO_ANSWER RECORDED UNHEALTHY RUN_REQUESTED END_REQUESTED
-        EARLIER_READY EARLIER_DOWN LATER_ENDED RESTORABLE RECORD_PART""",
-    ),
-    Safeguard(
-        "Stopped services",
-        "The model takes it that a part has one action at a time, so a stop cannot overtake a start.",
-        permissions="ACTION_DONE ACTION_FAILED START_REFUSED",
-        risks="START_PART STOP_PART",
-        sequels="ACTION_DONE ACTION_FAILED START_REFUSED",
-    ),
-    Safeguard(
-        "Facts and actions", "The gate's model takes it that a withheld start does not happen.", hazards="STOPS_ONLY"
+        EARLIER_READY EARLIER_DOWN LATER_ENDED RESTORABLE STOPS_ONLY ACTION_DONE ACTION_FAILED START_REFUSED
+        RECORD_PART START_PART STOP_PART""",
     ),
     Irrelevant("They decide only when a part is stopped or tried again.", "MONITOR_FAILING TRIED"),
     Irrelevant("It only informs operators.", "REPORT_FAILURE"),
@@ -368,6 +325,10 @@ _TAKEOVER = (
         """DECISION_RECORDED MEMBER_HELD MEMBER_CURRENT MEMBER_CONFIRMS MEMBER_ALONE FORCE_MEMBER
         RELEASE_MEMBER HOLD_MEMBER NOTE_CURRENT SWITCH_PEER_OFF RECORD_DECISION CLEAR_DECISION FORGET_CURRENT""",
     ),
+    Modelled(
+        "The model of the turns has the link, a failed disk, a pause, and power-offs that take time.",
+        "PEER_FAILED MEMBER_WORKS TAKEOVER_ARMED DEVICE_REPORTS_OFF",
+    ),
     Safeguard("Facts and actions", _LAST_ANSWER, sequels="STEP_DONE", selectors="STEP_DONE"),
     Safeguard("Facts and actions", _FEWER_READS, selectors="OTHERS_OFF PEER_OVERDUE"),
     Safeguard(
@@ -384,15 +345,14 @@ _TAKEOVER = (
     ),
     Safeguard(
         "Store",
-        "The model has exactly two machines with working disks, of which at most one leaves, and only in order.",
+        "The model has exactly two machines, of which at most one leaves, and only in order.",
         hazards="PAIR_ENDS",
-        permissions="LEAVING VOTE_SPARE MEMBER_EXCLUDED MEMBER_WORKS",
+        permissions="LEAVING VOTE_SPARE MEMBER_EXCLUDED",
         actions="WITHDRAW COPY_DATA REMOVE_MEMBER END_CLAIM RESTORE_COPY REJOIN_STORE",
         selectors="VOTE_SPARE",
     ),
     Irrelevant(
-        "They decide only when the peer is switched off. The model allows that at any time, and on both machines.",
-        "PEER_FAILED TAKEOVER_ARMED RETRY_TOO_EARLY DEVICE_ANSWERS DEVICE_REPORTS_OFF",
+        "They only delay an attempt that may fail. The models allow any delay.", "RETRY_TOO_EARLY DEVICE_ANSWERS"
     ),
     Irrelevant("It only saves an election.", "MOVE_LEADER"),
 )

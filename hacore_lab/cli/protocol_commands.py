@@ -92,8 +92,8 @@ def check(
       liveness      required progress is made in every fair run, under the
                     assumptions that each line names
       prove         an inductive invariant, for any number of nodes and services
-                    and for dense time (Z3); no row has lost a safeguard that
-                    upholds an assumption of that proof
+                    and for dense time (Z3); the rows uphold the assumptions of
+                    that proof, and each round of a daemon ends
       tlc           TLC counts the same states as the explorer
       pve           each deviation of Proxmox VE HA: it must break a property,
                     or be harmless
@@ -256,11 +256,14 @@ def _report_tlc() -> dict[str, dict[str, str]]:
 
 def _select_jobs(jobs: list[Job], groups: tuple[str, ...]) -> list[Job]:
     """Return the jobs of the named checks, or all jobs if no check is named."""
+    from model_check.checks.table_models import PREMISE_MODELS
+
     known = dict.fromkeys(job.group for job in jobs)
     for group in groups:
         if group not in known:  # otherwise a CI job would pass although it has checked nothing
             raise click.BadParameter(f"this run has no check '{group}', only {', '.join(known)}", param_hint="--only")
-    return [job for job in jobs if not groups or job.group in groups]
+    premises = {("explore", model.name) for model in PREMISE_MODELS if "prove" in groups}
+    return [job for job in jobs if not groups or job.group in groups or (job.group, job.name) in premises]
 
 
 DIAGRAMS = Path("diagrams")

@@ -23,10 +23,18 @@ from model_check.checks.liveness import (
 from model_check.checks.proof import check_proof, search_violation
 from model_check.checks.pve_deviations import check_deviation
 from model_check.checks.reachability import check_reachability
+from model_check.checks.rounds import check_rounds
 from model_check.checks.safeguards import check_safeguards
 from model_check.checks.safety import explore_config
 from model_check.checks.table_loader import load_tables
-from model_check.checks.table_models import PMXCFS_MODEL, RESTARTS_MODEL, TABLE_MODELS, WATCHDOG_MODEL, SeparateModel
+from model_check.checks.table_models import (
+    PMXCFS_MODEL,
+    PREMISE_MODELS,
+    RESTARTS_MODEL,
+    TABLE_MODELS,
+    WATCHDOG_MODEL,
+    SeparateModel,
+)
 from model_check.checks.tla_spec import check_refinement, check_spec, check_state_count, spec_configs
 from model_check.explore.result import Progress
 from model_check.models import declare_cluster, liveness, rolling_upgrade
@@ -154,6 +162,7 @@ class CheckRun:
         explorations = self._list_explorations(configs)
         yield Job("lint", "tables", partial(lint_tables, loaded))
         yield Job("prove", "safeguards", partial(check_safeguards, loaded))
+        yield Job("prove", "rounds", partial(check_rounds, loaded))
         yield from explorations
 
         def check_explorations() -> Check:
@@ -224,6 +233,8 @@ class CheckRun:
 
         yield Job("upgrade", "rows", partial(compare_tables, old(), self._loaded))
         yield Job("upgrade", "safeguards", lambda: replace(check_safeguards(self._loaded), group="upgrade"))
+        yield Job("upgrade", "rounds", lambda: replace(check_rounds(self._loaded), group="upgrade"))
+        yield from map(self._explore_separate, PREMISE_MODELS)
         yield from self._list_explorations(configs, old())
         for name, tables in (("watchdog old", old()), ("watchdog new", self._loaded)):
             yield Job("explore", name, partial(replace(WATCHDOG_MODEL, name=name).explore, tables, self.results))

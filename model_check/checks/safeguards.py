@@ -8,7 +8,7 @@ passes, however it is written, whereas a new row in front of an unchanged one ma
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import combinations, groupby
 from operator import attrgetter
 from typing import NamedTuple
@@ -17,10 +17,9 @@ import z3
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Row, Scope, Table
-from hacore.core.protocol.tables import HEARTBEAT
 from model_check.checks.reviewed_rows import load_reviewed_rows
 from model_check.declarations import DECLARATIONS, PATIENT_STATES, Irrelevant, Modelled, Safeguard, list_declared
-from model_check.proof.lint import guard_to_z3
+from model_check.proof.lint import guard_to_z3, list_firing_cases
 from model_check.report.outcome import Check, Verdict
 from model_check.variant import Variant, as_variant, list_new_names
 
@@ -32,7 +31,6 @@ VARIANT_ADVICE = "To make a row wait for something of your own, add a new fact t
 OWN_ADVICE = "Test the change with `hacore sim faults`; accept it with `python -m model_check.checks.reviewed_rows`."
 FALLBACK_ASSUMPTION = "Facts and actions"
 STORE_REASON = "The model merges some conditions of the store, whereas the daemon checks other documents for each."
-ROUND_REASON = "The model allows that. But the daemon writes no heartbeat then, so no search waits for its node."
 ORDER_REASON = (
     "In the model, the actions of a row happen at once, and facts are current. A daemon performs them in turn, and "
     "renews some facts only between its rounds."
@@ -119,16 +117,13 @@ class Comparison:
         self._old_states = {state for row in reviewed for state in (row.state, row.target)}
         self._solver = z3.Solver()
         self._solver.add(*map(guard_to_z3, TABLES[table.name].assumptions))
-        self._fires = _list_cases(reviewed)
-        self._replacements = list(self._find_replacements())
+        self._fires = list_firing_cases(reviewed)
         self._deviations = list(self._find_deviations())
 
     def find_gaps(self) -> Iterator[Gap]:
         """Yield each way in which the table drops, weakens or bypasses a safeguard."""
         for change in self._find_changes_of_order():
             yield Gap(FALLBACK_ASSUMPTION, change, ORDER_REASON)
-        for cycle in self._find_endless_rounds():
-            yield Gap("Other starters", f"{' and '.join(cycle)} can repeat for ever within one round", ROUND_REASON)
         for change in self._find_unchecked_writes():
             yield Gap("Store", change, STORE_REASON)
         for safeguard in DECLARATIONS[self._table.name]:
@@ -165,7 +160,7 @@ class Comparison:
 
     def _find_replacements(self) -> Iterator[tuple[Row, Row, z3.BoolRef]]:
         """Yield each reviewed row with each row that can fire in its place, and the case in which that happens."""
-        fires = _list_cases(self._table.rows)
+        fires = list_firing_cases(self._table.rows)
         for reviewed in self._reviewed:
             for row in self._table.by_state.get(reviewed.state, ()):
                 case = z3.And(self._fires[reviewed.id], fires[row.id])
@@ -173,7 +168,7 @@ class Comparison:
                     yield reviewed, row, case
 
     def _find_deviations(self) -> Iterator[Deviation]:
-        for reviewed, row, case in self._replacements:
+        for reviewed, row, case in self._find_replacements():
             before = self._list_outcome(reviewed)
             targets, later = self._follow_new_states(row)
             at_once = targets | self._list_actions(row)
@@ -207,31 +202,9 @@ class Comparison:
                 if {first, second} <= self._relevant and (first, second) not in ordered:
                     yield f"{row.id} does {first} before {second}"
         after_rounds = {row.target for row in self._reviewed if row.ends_round}
-        for reviewed, row, _ in self._replacements:
-            if reviewed.ends_round and not row.ends_round:
-                yield f"{row.id} does not end the round"
         for row in self._table.rows:
             if row.ends_round and row.target not in after_rounds:
                 yield f"{row.id} ends the round in a state in which no round begins"
-
-    def _find_endless_rounds(self) -> Iterator[list[str]]:
-        """Yield the cycles of rows that neither act nor end the round, and that fire while no fact changes."""
-        fires = _list_cases(self._table.rows)
-        idle = [row for row in self._table.rows if not row.ends_round and not self._list_actions(row)]
-
-        def extend(path: list[Row]) -> Iterator[list[str]]:
-            if not self._is_possible(*(fires[row.id] for row in path)):
-                return
-            if path[-1].target == path[0].state:
-                yield [row.id for row in path]
-                return
-            for row in idle:  # each cycle is found from its smallest id
-                if row.state == path[-1].target and row.id > path[0].id and row not in path:
-                    yield from extend([*path, row])
-
-        if any(HEARTBEAT in row.do for row in self._reviewed):
-            for first in idle:
-                yield from extend([first])
 
     def _find_unchecked_writes(self) -> Iterator[str]:
         for row in self._table.rows:
@@ -329,17 +302,6 @@ def _get_behaviour(row: Row) -> tuple[object, ...]:
 
 def _uses(name: str, row: Row) -> bool:
     return name in map(str, (*row.guard.facts(), *row.do))
-
-
-def _list_cases(rows: Iterable[Row]) -> dict[str, z3.BoolRef]:
-    """Return by id when each row fires: its guard holds, and none of an earlier row of its state."""
-    cases = {}
-    left: dict[str, z3.BoolRef] = {}
-    for row in rows:
-        before = left.get(row.state, z3.BoolVal(True))
-        cases[row.id] = z3.And(before, guard_to_z3(row.guard))
-        left[row.state] = z3.And(before, z3.Not(guard_to_z3(row.guard)))
-    return cases
 
 
 def _assume(formula: z3.BoolRef, fact: str, *, value: bool) -> z3.BoolRef:

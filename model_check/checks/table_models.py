@@ -12,24 +12,28 @@ from model_check.checks.safety import explore_model
 from model_check.language.expr import Expr
 from model_check.language.model import Context, Model
 from model_check.models import (
+    chosen_fencing,
     job_gate,
     multiplexer,
     outlets,
+    pair_turns,
     parts,
     pmxcfs,
     pmxcfs_processes,
+    power_on,
     replica,
     second_copy,
+    single_job,
     takeover,
 )
 from model_check.proof.induction import Prover
 from model_check.proof.invariants.new_states import view_as_own_states
-from model_check.report.outcome import Check, Figure
+from model_check.report.outcome import Check, Figure, Verdict
 
 
 @dataclass(frozen=True)
 class SeparateModel:
-    """A model, given all tables, and the texts of its checks. The last two fields are for its proof, if it has one."""
+    """A model, given all tables, and the texts of its checks."""
 
     name: str
     build: Callable[[Mapping[str, Table]], Model]
@@ -37,11 +41,19 @@ class SeparateModel:
     explored_size: dict[str, Figure]
     list_auxiliary_invariants: Callable[[Context], dict[str, Expr]] = lambda _: {}
     proved_size: str = ""
+    """For how large a model the proof holds; "" if the model is only explored."""
+    list_possibilities: Callable[[Context], dict[str, Expr]] = lambda _: {}
+    """What must happen in some run, by its sentence. Otherwise a table that does nothing would pass."""
 
     def explore(self, tables: Mapping[str, Table], results: ResultCache | None = None) -> Check:
         """Check the properties in every state."""
         check = Check("explore", self.name, f"{self.claim}.", figures=self.explored_size)
-        return explore_model(check, self.build(tables), tables, None, results)
+        model = self.build(tables)
+        check = explore_model(check, model, tables, None, results, reaches=self.list_possibilities(model.state()))
+        if check.verdict is not Verdict.PASSED:
+            return check
+        missing = (f"never happens: {sentence}" for sentence, is_reached in check.reached.items() if not is_reached)
+        return check.judge(Verdict.LIVENESS, "\n".join(missing))
 
     def prove(self, tables: Mapping[str, Table]) -> Check:
         """Prove the properties by induction."""
@@ -108,7 +120,35 @@ OUTLET_MODEL = SeparateModel(
     "A verified power-off has ended the machine, although a power-on arrives late and other nodes switch it off, too",
     {"outlets": outlets.OUTLET.size},
 )
-TABLE_MODELS = (WATCHDOG_MODEL, GATE_MODEL, PART_MODEL, COPY_MODEL, REPLICA_MODEL, TAKEOVER_MODEL, OUTLET_MODEL)
+POWER_MODEL = SeparateModel(
+    "power",
+    lambda tables: power_on.build_power_model(tables["power"]),
+    "A machine is switched on only after hacore's own power cut, and never against an operator or a known risk",
+    {},
+    list_possibilities=power_on.list_possibilities,
+)
+FENCING_MODEL = SeparateModel(
+    "chosen fencing",
+    lambda tables: chosen_fencing.build_fencing_model(tables["service"], tables["node"]),
+    "A node that is not lost is fenced only for a failed stop, on request, and if the store keeps its quorum",
+    {"nodes": 3},
+)
+TURN_MODEL = SeparateModel(
+    "turns",
+    lambda tables: pair_turns.build_turn_model(tables["takeover"]),
+    "A machine of a pair switches off only a peer that has failed, and both never do so at once",
+    {"nodes": replica.NODE.size},
+    list_possibilities=pair_turns.list_possibilities,
+)
+WORKER_MODEL = SeparateModel(
+    "worker",
+    lambda tables: single_job.build_job_model(tables["worker"]),
+    "A worker keeps to its job, respects locks and local data, and stops what a failure has left of a service",
+    {},
+)
+PREMISE_MODELS = (POWER_MODEL, FENCING_MODEL, TURN_MODEL, WORKER_MODEL, PART_MODEL)
+"""They show that rows uphold assumptions of the proof. So each run that proves the tables explores them, too."""
+TABLE_MODELS = (*PREMISE_MODELS, WATCHDOG_MODEL, GATE_MODEL, COPY_MODEL, REPLICA_MODEL, TAKEOVER_MODEL, OUTLET_MODEL)
 
 _PMXCFS_SIZE: dict[str, Figure] = {"clients": pmxcfs.CLIENT.size, "writes": pmxcfs.HEAD.size - 1}
 PMXCFS_MODEL = SeparateModel(

@@ -6,7 +6,8 @@ ended has ended. This model shows that the part table keeps the claim.
 Starts and stops take time, fail, and may outlast the request. A monitor may err or report a failure at any time, and
 may miss a part that was started or seen. The LRM may forget all states at any time, as a new process does. Assumed are
 only that a monitor finds a part that was started by hand until it was seen once, that a refused start has started
-nothing, that a stop which succeeds has ended its part, and that a part has one task at a time.
+nothing, that a stop which succeeds has ended its part, and that a new LRM leaves a part alone until the
+task that its predecessor has begun is over.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from hacore.core.protocol.properties import ENDED_ONLY_IF_ALL_PARTS, PARTS_KEEP_ORDER
+from hacore.core.protocol.properties import ENDED_ONLY_IF_ALL_PARTS, ONE_ACTION_PER_PART, PARTS_KEEP_ORDER
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import part_table as protocol
 from model_check.language.expr import TRUE, Domain, Expr, any_of, implies, ite, some
@@ -23,8 +24,10 @@ from model_check.models.rows import UNKNOWN, TableSemantics, build_table_model, 
 
 PART = Domain("Part", 3, "q")
 
+REQUESTS = ("none", "run", "clear", "end")
+
 FIELDS = (
-    choice("request", ("none", "run", "end"), "The request on which the worker waits."),
+    choice("request", REQUESTS, "The request on which the worker waits. To clear is to repair without starts."),
     flag("part_runs", "Something of the part runs.", PART),
     flag("record", "The part has a start record.", PART),
     flag("may_hide", "The part was started or seen, so a monitor may miss it. No fact depends on this.", PART),
@@ -36,6 +39,9 @@ FIELDS = (
         PART,
     ),
     flag("restorable", "A repair restarts the part alone, as it does an address.", PART),
+    flag("orphaned", "The task was begun by an earlier LRM, so its result is lost.", PART),
+    flag("unconfirmed", "History: no monitor has found the part running since its last action or failure.", PART),
+    flag("overlaps", "An action has begun while the part had another one."),
     flag("wrong_order", "An action has begun without a request, or too early."),
 )
 
@@ -49,6 +55,7 @@ def build_part_model(table: Table = protocol.PART) -> Model:
     is_reported_ended = _is_idle(c) & c.every(lambda p: _has_ended(c, p))
     model.invariants = {
         ENDED_ONLY_IF_ALL_PARTS.name: implies(is_reported_ended, ~c.some(lambda p: _may_run(c, p))),
+        ONE_ACTION_PER_PART.name: ~c.overlaps,
         PARTS_KEEP_ORDER.name: ~c.wrong_order,
     }
     return model
@@ -74,8 +81,18 @@ def _any_earlier(p: Expr, holds: Callable[[Expr], Expr]) -> Expr:
     return some(PART, lambda q: _precedes(q, p) & holds(q))
 
 
+def _is_needed(p: Expr) -> Expr:
+    """Whether another part comes after this one. The history of the last part would only multiply the states."""
+    return p != PART.size - 1
+
+
 def _is_up(c: Context, p: Expr) -> Expr:
     return (c.part[p] == "running") | ((c.part[p] == "unknown") & c.record[p])
+
+
+def _is_known_to_run(c: Context, p: Expr) -> Expr:
+    """Whether the part runs for all that this LRM has seen, whichever state it has. A new LRM has only the record."""
+    return c.record[p] & ~c.unconfirmed[p] & ((c.task[p] == "none") | c.orphaned[p])
 
 
 def _is_down(c: Context, p: Expr) -> Expr:
@@ -83,7 +100,7 @@ def _is_down(c: Context, p: Expr) -> Expr:
 
 
 def _must_wait_for_later(c: Context, p: Expr) -> Expr:
-    is_restored = c.restorable[p] & (c.request == "run")
+    is_restored = c.restorable[p] & c.request.isin("run", "clear")
     return _any_later(p, partial(_may_run, c)) & ~is_restored
 
 
@@ -91,15 +108,18 @@ def build_semantics(c: Context) -> TableSemantics:
     p = c.symbol("p")
     event = c.event[p].isin
 
+    def begin(task: str, c: Context, p: Expr) -> None:
+        c.when(~c.orphaned[p])
+        c.task[p] = task
+        c.overlaps = c.task[p] != "none"
+
     def start(c: Context, p: Expr) -> None:
-        c.when(c.task[p] == "none")
-        c.task[p] = "start"
-        lacks_earlier = _any_earlier(p, lambda q: ~c.record[q])
+        begin("start", c, p)
+        lacks_earlier = _any_earlier(p, lambda q: ~_is_known_to_run(c, q))
         c.wrong_order = (c.request != "run") | lacks_earlier | _must_wait_for_later(c, p)
 
     def stop(c: Context, p: Expr) -> None:
-        c.when(c.task[p] == "none")
-        c.task[p] = "stop"
+        begin("stop", c, p)
         c.wrong_order = (c.request == "none") | _must_wait_for_later(c, p)
 
     def record(c: Context, p: Expr) -> None:
@@ -107,6 +127,9 @@ def build_semantics(c: Context) -> TableSemantics:
 
     def take_event(c: Context, target: str, p: Expr) -> str:
         c.may_hide[p] = c.may_hide[p] | c.event[p].isin("running", "starting")
+        may_have_record = c.record[p] | (c.event[p] == "starting")  # without one, the part is in doubt anyway
+        is_doubted = c.unconfirmed[p] | c.event[p].isin("starting", "absent", "broken")
+        c.unconfirmed[p] = is_doubted & (c.event[p] != "running") & _is_needed(p) & may_have_record
         c.event[p] = "none"
         return target
 
@@ -125,13 +148,13 @@ def build_semantics(c: Context) -> TableSemantics:
             protocol.ACTION_DONE: event("done"),
             protocol.ACTION_FAILED: event("failed"),
             protocol.START_REFUSED: event("refused"),
-            protocol.RUN_REQUESTED: c.request == "run",
+            protocol.RUN_REQUESTED: c.request.isin("run", "clear"),
             protocol.END_REQUESTED: c.request == "end",
             protocol.EARLIER_READY: unknown_if(~_any_earlier(p, lambda q: ~_is_up(c, q))),
             protocol.EARLIER_DOWN: _any_earlier(p, lambda q: _is_down(c, q) & ~c.restorable[q]),
             protocol.RESTORABLE: c.restorable[p],
             protocol.LATER_ENDED: ~_any_later(p, lambda q: ~_has_ended(c, q)),
-            protocol.STOPS_ONLY: UNKNOWN,
+            protocol.STOPS_ONLY: c.request == "clear",
             protocol.TRIED: UNKNOWN,
         },
         effects={protocol.START_PART: start, protocol.STOP_PART: stop, protocol.RECORD_PART: record},
@@ -149,7 +172,9 @@ def _add_environment(model: Model) -> None:
         c.when(c.task[p] == task, _is_idle(c))
         c.task[p] = "none"
         event = "failed" if (task, result) == ("stop", "refused") else result
-        c.event[p] = ite(c.part[p].isin("launching", "stopping"), event, c.event[p])
+        c.event[p] = ite(c.orphaned[p], c.event[p], event)
+        c.unconfirmed[p] = ~c.orphaned[p] & _is_needed(p)
+        c.orphaned[p] = False
         if result != "refused":
             c.record[p] = c.may_hide[p] = (task, result) != ("stop", "done")
         if runs is not None:
@@ -164,6 +189,8 @@ def _add_environment(model: Model) -> None:
 
     def lrm_forgets(c: Context) -> None:
         c.part[:], c.event[:] = "unknown", "none"
+        c.orphaned[:] = lambda p: c.task[p] != "none"
+        c.unconfirmed[:] = False
 
     def worker_requests(request: str, c: Context) -> None:
         c.when(_is_idle(c))
@@ -188,7 +215,7 @@ def _add_environment(model: Model) -> None:
         ("stop", "refused", None),  # it fails without any sign of the part, so it writes no record
     ):
         model.add_action(f"world.{task}_{result}", partial(task_ends, task, result, runs))
-    for request in ("none", "run", "end"):
+    for request in REQUESTS:
         model.add_action(f"world.request_{request}", partial(worker_requests, request))
     for answer in ("running", "starting"):
         model.add_action(f"world.found_{answer}", partial(part_is_found, answer))

@@ -104,6 +104,17 @@ def guard_to_z3(guard: Guard) -> z3.BoolRef:
     return z3.BoolVal(True)
 
 
+def list_firing_cases(rows: Iterable[Row]) -> dict[str, z3.BoolRef]:
+    """Return by id when each row fires: its guard holds, and none of an earlier row of its state."""
+    cases = {}
+    left: dict[str, z3.BoolRef] = {}
+    for row in rows:
+        before = left.get(row.state, z3.BoolVal(True))
+        cases[row.id] = z3.And(before, guard_to_z3(row.guard))
+        left[row.state] = z3.And(before, z3.Not(guard_to_z3(row.guard)))
+    return cases
+
+
 def _make_solver(table: Table) -> z3.Solver:
     solver = z3.Solver()
     solver.set("core.minimize", True)

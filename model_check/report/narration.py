@@ -30,6 +30,9 @@ ACTORS = {
     "crm": "CRM {m}",
     "worker": "A worker on node {n}",
     "part": "The supervisor of part {p}",
+    "service": "The service's record",
+    "node": "The node's record",
+    "power": "The machine's power record",
     "gate": "The LRM",
     "copy": "The LRM",
     "replica": "Run {p} of the replica table",
@@ -102,6 +105,9 @@ CALL_FAULTS = {
     "(too late)": "The deadline has already passed.",
     "(half done)": "The attempt fails halfway.",
     "(fails)": "The attempt fails.",
+    "(locked)": "A backup has just locked the service, so the attempt fails.",
+    "(slow)": "Some members have yet to start.",
+    "(hides remains)": "The attempt fails, and leaves something that a probe misses.",
 }
 """By the end of an action's name."""
 
@@ -136,6 +142,29 @@ CONSEQUENCES = {
     properties.NO_LOST_WRITE.name: "The master can act on an old lock or record, and promote an outdated replica.",
     properties.FORCED_IN_PRIVATE.name: "The members can have different entries at the same place of their logs.",
     properties.TRUE_CONFIRMATION.name: "The master recovers services that may still run, so they can run twice.",
+    properties.FENCING_KEEPS_QUORUM.name: (
+        "The fencing resets a live node while another one is down. The store loses its quorum, so the last node is "
+        "reset, too, and no service runs."
+    ),
+    properties.NO_NEEDLESS_FENCING.name: "A live node is reset, which interrupts all its services.",
+    properties.NO_MUTUAL_POWER_OFF.name: "Both machines are off, so no service runs until an operator acts.",
+    properties.NO_NEEDLESS_TAKEOVER.name: "A machine that could run services loses its power.",
+    properties.OPERATOR_KEEPS_OFF.name: "The machine boots while an operator relies on it being off, or works on it.",
+    properties.OLD_MACHINE_STAYS_OFF.name: "The machine can start services from its old documents, so they run twice.",
+    properties.NO_RISKY_POWER_ON.name: "The boot can start a service that runs elsewhere, or disturb its failover.",
+    properties.ONE_POWER_ON_PER_CUT.name: "A machine boots that an operator or a fault has switched off.",
+    properties.NO_UNWANTED_POWER_ON.name: "The machine boots although the settings leave that to an operator.",
+    properties.ONE_POWER_ON_PER_DAY.name: "A faulty machine returns and fails again and again.",
+    properties.NO_START_ON_REMAINS.name: "The remains run next to the new instance, and both can write to its data.",
+    properties.TRUE_OUTCOME.name: (
+        "The master takes a broken service for healthy, or starts it on another node while its remains still run."
+    ),
+    properties.BROKEN_IS_STOPPED.name: "The service stays broken, because no worker stops or restarts it.",
+    properties.LOCKS_ARE_RESPECTED.name: "A backup is ruined, or starts the service again after it has left the node.",
+    properties.ONLY_ALLOWED_ACTIONS.name: "The service is interrupted, or runs at a time or place that it must not.",
+    properties.ENDED_ONLY_IF_ALL_PARTS.name: "The master starts the service on another node, so that part runs twice.",
+    properties.PARTS_KEEP_ORDER.name: "A part runs without one that it needs, such as a database without its disk.",
+    properties.ONE_ACTION_PER_PART.name: "A stop can overtake a start, so a part that counts as ended can run.",
     properties.NO_DEADLOCK.name: "No daemon can take another step, so no service is started or recovered any more.",
 }
 """By property."""

@@ -16,6 +16,7 @@ from hacore.core.protocol.notation import phase_row
 from hacore.core.protocol.table import ALWAYS, Row, State, Table
 from hacore.core.protocol.tables import (
     FENCED,
+    MAINTENANCE_REQUESTED,
     QUORATE,
     RESTART_REQUESTED,
     copy_table,
@@ -30,6 +31,7 @@ from hacore.core.protocol.tables import (
     worker_table,
 )
 from model_check.checks import table_models
+from model_check.checks.rounds import check_rounds
 from model_check.checks.table_models import SeparateModel
 from model_check.language.model import Model
 from model_check.models import liveness
@@ -53,7 +55,8 @@ from model_check.pve_rows.substitution import (
 )
 from model_check.wrong_protocols import meanings
 from model_check.wrong_protocols.interlock import HOLDS, INTERLOCK
-from model_check.wrong_protocols.wrong_protocol import WrongProtocol
+from model_check.wrong_protocols.remedies import REMEDIES
+from model_check.wrong_protocols.wrong_protocol import RowCheck, WrongProtocol, row_changes
 
 # ------------------------------------------------------------------------------------------------------ the cluster
 
@@ -93,32 +96,6 @@ IS_GUARDED = service_table.SUCCEEDED & ~service_table.NODE_LOST
 def single_edits(sentence: str, *edits: tuple[str, str, ModelConfig]) -> list[WrongProtocol]:
     """Return an entry for each edit, property and configuration. `hacore protocol mutants --row ROW` lists edits."""
     return [WrongProtocol(edit, sentence, violates, config, edit=edit) for edit, violates, config in edits]
-
-
-def row_changes(
-    config: ModelConfig | SeparateModel, sentence: str, violates: str, *changes: RowEdits
-) -> list[WrongProtocol]:
-    """Return an entry for each change of one row, and name it after what differs."""
-    return [WrongProtocol(_name_change(rows), sentence, violates, config, rows) for rows in changes]
-
-
-def _name_change(rows: RowEdits) -> str:
-    ((row_id, new),) = rows.items()
-    if not new:
-        return f"{row_id}: left out"
-    (row,) = new
-    own = copy_row(row_id)
-    differences = (
-        (row.guard != own.guard, f"if {row.guard}"),
-        (row.target != own.target, f"leads to {row.target}"),
-        (row.do != own.do, f"does {_join(row.do)}"),
-        (row.given != own.given, f"given {_join(row.given)}"),
-    )
-    return f"{row_id}: {', '.join(text for differs, text in differences if differs)}"
-
-
-def _join(names: tuple[object, ...]) -> str:
-    return ", ".join(map(str, names)) or "nothing"
 
 
 def early_recovery(name: str, sentence: str, config: ModelConfig, **change: Any) -> WrongProtocol:
@@ -632,6 +609,14 @@ NODE_TABLES = (
         change_row("part.stopped.restore", guard=part_table.RUN_REQUESTED & part_table.RESTORABLE),
         change_row("part.stopped.restore", guard=part_table.EARLIER_READY & part_table.RESTORABLE),
         change_row("part.failed.clear", guard=part_table.RESTORABLE),
+        change_row("part.launching.done", target="running"),
+        change_row("part.failed.up", guard=part_table.SEEN_STARTING),
+    ),
+    *row_changes(
+        table_models.PART_MODEL,
+        "A part is stopped while its start is in progress.",
+        "OneActionPerPart",
+        change_row("part.stopped.start", target="starting"),
     ),
     *row_changes(
         table_models.COPY_MODEL,
@@ -649,6 +634,20 @@ NODE_TABLES = (
         change_row("copy.found.stop", do=(copy_table.STOP_COPY,)),
         change_row("copy.stopping.stuck", guard=ALWAYS),
     ),
+)
+
+ROUNDS = row_changes(
+    RowCheck("rounds", check_rounds),
+    "A daemon does not end its round.",
+    "RoundsEnd",
+    change_row("lrm.wait.maintenance", guard=MAINTENANCE_REQUESTED | lrm_table.MODE_IDLE),
+    change_row("lrm.active.not_published", target="active.working"),
+    change_row("lrm.lost.exit", ends_round=False),
+    change_row("crm.master.not_written", target="master.deciding"),
+    change_row("gate.due.ready", ends_round=False),
+    change_row("takeover.watching.current", ends_round=False),
+    change_row("takeover.copied.failed", ends_round=False),
+    change_row("watchdog.opening.admit", ends_round=False),
 )
 
 OUTDATED = ~replica_table.RECORDED_CURRENT
@@ -787,10 +786,12 @@ WRONG_PROTOCOLS = (
     *LIVENESS,
     *MULTIPLEXER,
     *NODE_TABLES,
+    *ROUNDS,
     *REPLICAS,
     *PAIRS,
     *INTERLOCK,
     *HOLDS,
+    *REMEDIES,
     *WITHOUT_TABLES,
 )
 WRONG_PROTOCOLS_BY_NAME = {protocol.name: protocol for protocol in WRONG_PROTOCOLS}

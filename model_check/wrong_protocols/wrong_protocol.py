@@ -19,12 +19,20 @@ from model_check.models.fields import ClusterModel
 from model_check.models.liveness import LivenessProperty
 from model_check.models.properties import add_safety
 from model_check.mutants.operators import builtin_mutants
-from model_check.pve_rows.substitution import RowReplacements, Substitution, apply_substitutions
+from model_check.pve_rows.substitution import RowEdits, RowReplacements, Substitution, apply_substitutions, copy_row
 from model_check.report.narration import narrate
-from model_check.report.outcome import Violation
+from model_check.report.outcome import Check, Violation
 
 MAX_STATES = 60_000_000
 """A search gives up after this many states, so that an entry that is no longer wrong cannot exhaust the memory."""
+
+
+@dataclass(frozen=True)
+class RowCheck:
+    """A check that finds its counterexample in the tables themselves, without a model."""
+
+    name: str
+    run: Callable[[Mapping[str, Table]], Check]
 
 
 @dataclass(frozen=True)
@@ -35,8 +43,8 @@ class WrongProtocol:
     sentence: str
     """What is wrong."""
     violates: str
-    config: ModelConfig | SeparateModel | LivenessProperty
-    """Where the explorer searches. A liveness property has its own configuration."""
+    config: ModelConfig | SeparateModel | LivenessProperty | RowCheck
+    """Where the explorer searches. A liveness property has its own configuration, and a check of rows needs none."""
     rows: RowReplacements = field(default_factory=dict)
     states: Mapping[str, tuple[State, ...]] = field(default_factory=dict)
     """By table: the new states that these rows use."""
@@ -57,6 +65,8 @@ class WrongProtocol:
     def find_violation(self) -> Violation | None:
         """Return a shortest run that violates the property, with its explanation; None if the search finds none."""
         tables = self.build_tables()
+        if isinstance(self.config, RowCheck):
+            return next(iter(self.config.run(tables).violations), None)
         if isinstance(self.config, LivenessProperty):
             search = StallSearch(self.config, tables)
             ground = search.ground
@@ -73,3 +83,30 @@ class WrongProtocol:
         if self.meaning:
             self.meaning(model)
         return add_safety(model)
+
+
+def row_changes(
+    config: ModelConfig | SeparateModel | RowCheck, sentence: str, violates: str, *changes: RowEdits
+) -> list[WrongProtocol]:
+    """Return an entry for each change of one row, and name it after what differs."""
+    return [WrongProtocol(_name_change(rows), sentence, violates, config, rows) for rows in changes]
+
+
+def _name_change(rows: RowEdits) -> str:
+    ((row_id, new),) = rows.items()
+    if not new:
+        return f"{row_id}: left out"
+    (row,) = new
+    own = copy_row(row_id)
+    differences = (
+        (row.guard != own.guard, f"if {row.guard}"),
+        (row.target != own.target, f"leads to {row.target}"),
+        (row.do != own.do, f"does {_join(row.do)}"),
+        (row.given != own.given, f"given {_join(row.given)}"),
+        (own.ends_round and not row.ends_round, "does not end the round"),
+    )
+    return f"{row_id}: {', '.join(text for differs, text in differences if differs)}"
+
+
+def _join(names: tuple[object, ...]) -> str:
+    return ", ".join(map(str, names)) or "nothing"

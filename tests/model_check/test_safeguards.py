@@ -14,31 +14,31 @@ from hacore.core.protocol.notation import device_action, local_action, phase_row
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import (
     GRANTED,
-    MAINTENANCE_REQUESTED,
+    disarm_table,
     lrm_table,
-    part_table,
-    power_table,
     service_table,
     watchdog_table,
-    worker_table,
 )
 from model_check import declarations
 from model_check.checks.reviewed_rows import REVIEWED_PATH, format_rows
 from model_check.checks.safeguards import check_safeguards
+from model_check.checks.table_models import FENCING_MODEL, WORKER_MODEL
 from model_check.declarations import DECLARATIONS, Irrelevant, Modelled, Safeguard, list_declared
 from model_check.language.expr import FALSE, TRUE
-from model_check.models import MODELLED_TABLES, build_semantics, declare_cluster
+from model_check.models import MODELLED_TABLES, build_semantics, chosen_fencing, declare_cluster, single_job
 from model_check.models.configs import PROOF_CONFIG
 from model_check.models.fields import PLANNED_TABLES
 from model_check.models.master_plans import WRITING_ACTIONS
-from model_check.models.rows import UNKNOWN
+from model_check.models.rows import UNKNOWN, TableSemantics
 from model_check.report.formats import format_check
 from model_check.report.outcome import Verdict
 from model_check.variant import Variant
 from tests.model_check.changed_tables import add_waiting_state, change_row, remove_rows, replace_rows
 from tests.support.repository import ROOT
 
-POWER, SWITCH_ON = power_table.POWER, power_table.POWER.by_id["power.off.switch_on"]
+DISARM = disarm_table.DISARM
+DEFER, DONE = DISARM.by_id["disarm.disarming.defer"], DISARM.by_id["disarm.disarming.done"]
+PENDING = disarm_table.MOVE_OR_RECOVERY_PENDING
 SAFEGUARDS = [(name, group) for name in TABLES for group in DECLARATIONS[name] if isinstance(group, Safeguard)]
 
 
@@ -58,13 +58,29 @@ def test_reviewed_rows_are_the_current_ones() -> None:
     assert REVIEWED_PATH.read_text() == format_rows(TABLES), "run `python -m model_check.checks.reviewed_rows`"
 
 
+SEPARATE_SEMANTICS = {
+    "service": (FENCING_MODEL, chosen_fencing.build_service_semantics),
+    "node": (FENCING_MODEL, chosen_fencing.build_node_semantics),
+    "worker": (WORKER_MODEL, single_job.build_semantics),
+}
+"""By table of the cluster's model: another model of it."""
+
+
+def list_tracked_facts(semantics: TableSemantics) -> set[str]:
+    return {str(fact) for fact in semantics.facts if set(semantics.truth_of(fact)) - {TRUE, FALSE}}
+
+
 @pytest.mark.parametrize("name", MODELLED_TABLES)
 def test_declarations_agree_with_the_proof(name: str) -> None:
-    """The proof must cover both values of an irrelevant fact, and must know something about a modelled one."""
+    """The proof must cover both values of an irrelevant fact, and some model must track a modelled one."""
     semantics = build_semantics(declare_cluster(replace(PROOF_CONFIG, policy="freeze")).state())[name]
     truths = {str(fact): semantics.truth_of(fact) for fact in semantics.facts}
+    tracked = list_tracked_facts(semantics)
+    if name in SEPARATE_SEMANTICS:
+        model, build = SEPARATE_SEMANTICS[name]
+        tracked |= list_tracked_facts(build(model.build(TABLES).state()))
     for fact in list_declared(name, Modelled) & set(map(str, TABLES[name].facts)) - {"POLICY_FREEZE", "POLICY_MIGRATE"}:
-        assert {truths[fact].may, truths[fact].must} - {TRUE, FALSE}, fact
+        assert fact in tracked
     for fact in list_declared(name, Irrelevant) & set(truths) - {"REPAIRABLE"}:  # open while the service runs
         assert truths[fact].may is UNKNOWN.may, fact
         assert truths[fact].must is UNKNOWN.must, fact
@@ -96,11 +112,11 @@ def test_each_row_that_drops_an_action_of_a_safeguard_is_named(name: str, safegu
 
 APPROVED = read_fact("APPROVED", "An operator has agreed.")
 LOST_SAFEGUARDS = {
-    "a removed row": (remove_rows("power.off.starter"), "Other starters", "drops or weakens OTHER_STARTER"),
+    "a removed row": (remove_rows(DEFER.id), "Moves by hand", f"drops or weakens {PENDING}"),
     "a hazard with an exception": (
-        change_row("power.off.starter", guard=power_table.OTHER_STARTER & power_table.BEING_FENCED),
-        "Other starters",
-        "drops or weakens OTHER_STARTER",
+        change_row(DEFER.id, guard=PENDING & ~disarm_table.ALL_RELEASED),
+        "Moves by hand",
+        f"drops or weakens {PENDING}",
     ),
     "a permission with an alternative": (
         change_row("service.started.lost", guard=service_table.NODE_LOST | service_table.MOVE_PAUSED),
@@ -108,9 +124,9 @@ LOST_SAFEGUARDS = {
         "service.started.lost drops or weakens NODE_LOST",
     ),
     "an unchanged row further up": (
-        replace_rows({SWITCH_ON.id: (), "power.off.starter": (SWITCH_ON, POWER.by_id["power.off.starter"])}),
-        "Other starters",
-        "power.off.switch_on drops or weakens OTHER_STARTER",
+        replace_rows({DONE.id: (), DEFER.id: (DONE, DEFER)}),
+        "Moves by hand",
+        f"{DONE.id} drops or weakens {PENDING}",
     ),
     "a condition of the store": (
         change_row("crm.wait.campaign", given=()),
@@ -128,14 +144,14 @@ LOST_SAFEGUARDS = {
         "takeover.following.continue bypasses END_CLAIM",
     ),
     "an action in another row": (
-        change_row("worker.begin.running", do=(worker_table.REMOVE_LOCK,)),
-        "Locks and data",
-        "worker.begin.running adds REMOVE_LOCK",
+        change_row("service.started.stay", do=(service_table.RECORD_RELEASE,)),
+        "Outside moves",
+        "service.started.stay adds RECORD_RELEASE",
     ),
     "an action in a new state": (
-        add_waiting_state("power.off.wait", do=(power_table.RECORD_POWER_ON,)),
-        "Other starters",
-        "power.off.wait adds RECORD_POWER_ON",
+        add_waiting_state("service.error.stay", do=(service_table.RECORD_RELEASE,)),
+        "Outside moves",
+        "service.error.stay adds RECORD_RELEASE",
     ),
     "an answer without its request": (
         change_row("lrm.maintenance.renew_lock", do=(), given=()),
@@ -152,11 +168,6 @@ LOST_SAFEGUARDS = {
         "Facts and actions",
         "watchdog.armed.move_deadline does ACCEPT before MOVE_DEADLINE",
     ),
-    "a round without an end": (
-        change_row("takeover.watching.current", ends_round=False),
-        "Facts and actions",
-        "takeover.watching.current does not end the round",
-    ),
     "an end of a round elsewhere": (
         change_row("gate.due.crashed", ends_round=True),
         "Facts and actions",
@@ -166,11 +177,6 @@ LOST_SAFEGUARDS = {
         change_row("crm.master.write", given=TABLES["crm"].by_id["crm.master.take_agent_lock"].given),
         "Store",
         "crm.master.write does WRITE_CHANGES without the store's check of BASIS_CURRENT",
-    ),
-    "an action that the model would block": (
-        change_row("part.launching.wait", target="stopping", do=(part_table.STOP_PART,)),
-        "Stopped services",
-        "part.launching.wait adds STOP_PART",
     ),
     "a fact that ends the reads of a state": (
         change_row("lrm.active.round_late", guard=lrm_table.ROUND_LATE | lrm_table.KILL_DUE),
@@ -186,11 +192,6 @@ LOST_SAFEGUARDS = {
         add_waiting_state("disarm.disarming.done", until=APPROVED),
         "Moves by hand",
         "disarm.disarming.done puts a new state before disarmed, during which ALL_RELEASED may change",
-    ),
-    "a round that never ends": (
-        change_row("lrm.wait.maintenance", guard=MAINTENANCE_REQUESTED | lrm_table.MODE_IDLE),
-        "Other starters",
-        "lrm.empty.over and lrm.wait.maintenance can repeat for ever within one round",
     ),
     "a new effect": (
         change_row("worker.begin.running", do=(device_action("SNAPSHOT", "Take a snapshot."),)),
@@ -209,15 +210,14 @@ def test_lost_safeguard_is_not_proved(tables: Mapping[str, Table], assumption: s
 
 
 LOG = device_action("LOG", "Write a line to the log.")
-STARTER = POWER.by_id["power.off.starter"]
 KEPT_SAFEGUARDS = {
     "a stricter guard": change_row(
         "service.new.start", guard=TABLES["service"].by_id["service.new.start"].guard & APPROVED
     ),
-    "a wider hazard": change_row("power.off.starter", guard=power_table.OTHER_STARTER | ~APPROVED),
-    "an equivalent guard": change_row("power.off.starter", guard=~~power_table.OTHER_STARTER),
-    "a renamed row": replace_rows({STARTER.id: state_row("power.off.other", STARTER.guard, "off", *STARTER.do)}),
-    "no report": change_row("power.off.starter", do=()),
+    "a wider hazard": change_row(DEFER.id, guard=PENDING | ~APPROVED),
+    "an equivalent guard": change_row(DEFER.id, guard=~~PENDING),
+    "a renamed row": replace_rows({DEFER.id: state_row("disarm.disarming.other", DEFER.guard, DEFER.target)}),
+    "no report": change_row("service.recovery.blocked", do=(service_table.RECORD_BLOCKED,)),
     "a new local action": change_row("service.new.start", do=(local_action("PAGE", "Page an operator."),)),
     "a new state": add_waiting_state("service.new.node_off"),
     "a wait before a recovery": add_waiting_state("service.new.node_off", until=APPROVED),

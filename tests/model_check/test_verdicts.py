@@ -12,8 +12,7 @@ from click.testing import CliRunner
 from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES, export
 from hacore.core.protocol.table import Table
-from hacore.core.protocol.tables.service_table import FOLLOWED, MOVE_PAUSED, NODE_LOST
-from hacore.core.protocol.tables.worker_table import AT_TARGET, WANT_RUNNING
+from hacore.core.protocol.tables.service_table import FOLLOWED, MOVE_PAUSED, NODE_LOST, WANT_STARTED
 from model_check.checks.proof import search_violation, summarise_proof
 from model_check.checks.safeguards import check_safeguards
 from model_check.checks.table_loader import load_tables
@@ -25,7 +24,7 @@ from tests.model_check.changed_tables import change_row, remove_rows
 from tests.support.protocol_command import run_protocol
 
 SERVICE = TABLES["service"]
-LEFT_OUT = "worker.begin.arrived"
+LEFT_OUT = "disarm.disarming.defer"
 
 
 def write_tables(tables: Mapping[str, Table], directory: Path) -> Path:
@@ -37,9 +36,9 @@ def write_tables(tables: Mapping[str, Table], directory: Path) -> Path:
 @pytest.mark.parametrize(
     ("tables", "named"),
     [
-        (change_row(LEFT_OUT, target="stuck"), LEFT_OUT),
-        (change_row("worker.begin.start", guard=WANT_RUNNING | AT_TARGET), "worker.begin.start"),
-        (remove_rows("worker.begin.error"), "worker.begin.error"),
+        (change_row(LEFT_OUT, target="disarming"), LEFT_OUT),
+        (change_row("service.stopped.start", guard=WANT_STARTED), "service.stopped.start"),
+        (remove_rows("service.stopped.end_releases"), "service.stopped.end_releases"),
         (remove_rows(LEFT_OUT), LEFT_OUT),
     ],
 )
@@ -61,11 +60,19 @@ def test_other_changes_are_left_to_the_proof(tmp_path: Path) -> None:
 
 @pytest.mark.thorough
 def test_command_claims_no_proof_of_a_row_outside_the_model(tmp_path: Path) -> None:
-    path = write_tables(change_row(LEFT_OUT, target="stuck"), tmp_path)
+    path = write_tables(change_row(LEFT_OUT, target="disarming"), tmp_path)
     answer = run_protocol("check", "--quick", "-q", "--only", "prove", "--tables", path)
     assert answer.exit_code == 4, answer.output
     assert LEFT_OUT in answer.output
     assert "Proved" not in answer.output
+
+
+@pytest.mark.thorough
+def test_command_claims_no_proof_if_a_row_breaks_one_of_its_assumptions(tmp_path: Path) -> None:
+    path = write_tables(remove_rows("power.off.starter"), tmp_path)
+    answer = run_protocol("check", "--quick", "-q", "--only", "prove", "--tables", path)
+    assert answer.exit_code == 12, answer.output
+    assert "NoRiskyPowerOn" in answer.output
 
 
 @pytest.mark.thorough

@@ -81,8 +81,33 @@ ENDED_ONLY_IF_ALL_PARTS = PropertyDeclaration(
 )
 PARTS_KEEP_ORDER = PropertyDeclaration(
     "PartsKeepOrder",
-    "A part starts and stops only on a worker's request: after the start of the parts before it, and after "
+    "A part starts and stops only on a worker's request: after the parts before it were found running, and after "
     "the end of those after it. Only the repair of a restorable part leaves the later ones running.",
+)
+NO_START_ON_REMAINS = PropertyDeclaration(
+    "NoStartOnRemains", "A service is started or moved only after a stop has ended what a failure has left of it."
+)
+TRUE_OUTCOME = PropertyDeclaration(
+    "TrueOutcome",
+    "A worker reports a success only if the service and its data are as requested. It reports no end while a crash, "
+    "or a failed start, stop or move, may have left something.",
+)
+BROKEN_IS_STOPPED = PropertyDeclaration(
+    "BrokenIsStopped",
+    "A worker that finds a service broken tries to stop or repair it, unless it is locked, or must not or cannot move.",
+)
+LOCKS_ARE_RESPECTED = PropertyDeclaration(
+    "LocksAreRespected",
+    "A worker neither changes a service that is locked outside hacore, nor reports its end. It aborts the operation "
+    "only for a shutdown, and removes only a lock that a fenced node has left.",
+)
+ONLY_ALLOWED_ACTIONS = PropertyDeclaration(
+    "OnlyAllowedActions",
+    "A worker starts or moves a service only as its job requests, and not if the start is withheld, the target is "
+    "unguarded, or the service belongs elsewhere. It leaves alone a service that is new, in error or pinned.",
+)
+ONE_ACTION_PER_PART = PropertyDeclaration(
+    "OneActionPerPart", "A part is neither started nor stopped while its last start or stop is in progress."
 )
 NO_OUTDATED_PROMOTION = PropertyDeclaration(
     "NoOutdatedPromotion",
@@ -136,6 +161,40 @@ NO_EARLY_RESET = PropertyDeclaration(
 LAST_DEADLINE_COUNTS = PropertyDeclaration(
     "LastDeadlineCounts", "A client's deadline is the last one that was accepted; a refusal changes none."
 )
+
+# ---------------------------------------------------------------------------------- switching machines off and on
+
+FENCING_KEEPS_QUORUM = PropertyDeclaration(
+    "FencingKeepsQuorum", "A node that is not lost is fenced only if the store can spare its vote."
+)
+NO_NEEDLESS_FENCING = PropertyDeclaration(
+    "NoNeedlessFencing", "A node that is not lost is fenced only after a failed stop of a service that asks for that."
+)
+NO_MUTUAL_POWER_OFF = PropertyDeclaration("NoMutualPowerOff", "The machines of a pair never switch each other off.")
+NO_NEEDLESS_TAKEOVER = PropertyDeclaration(
+    "NoNeedlessTakeover",
+    "A machine switches its peer off only if the peer has failed, its own member works, and the cluster is not paused.",
+)
+OPERATOR_KEEPS_OFF = PropertyDeclaration(
+    "OperatorKeepsOff",
+    "A machine that an operator has fenced, or confirmed to be off, stays off until it has returned.",
+)
+OLD_MACHINE_STAYS_OFF = PropertyDeclaration(
+    "OldMachineStaysOff", "A machine that has left the cluster, or has an old store, is not switched on."
+)
+NO_RISKY_POWER_ON = PropertyDeclaration(
+    "NoRiskyPowerOn",
+    "A machine is switched on only once it is offline and its failover is done, and not while something else may "
+    "start a service there, or while the cluster is paused or shut down.",
+)
+ONE_POWER_ON_PER_CUT = PropertyDeclaration(
+    "OnePowerOnPerCut",
+    "A machine is switched on only after a power cut that hacore has chosen, once, and not after it has returned.",
+)
+NO_UNWANTED_POWER_ON = PropertyDeclaration(
+    "NoUnwantedPowerOn", "A machine is switched on only while the setting power_on is true, and it has its devices."
+)
+ONE_POWER_ON_PER_DAY = PropertyDeclaration("OnePowerOnPerDay", "A machine is switched on at most once per day.")
 
 # -------------------------------------------------------------------------------------------------- the store on pmxcfs
 
@@ -213,6 +272,10 @@ ARMED_IS_THAWED = PropertyDeclaration(
 FENCED_RETURNS = PropertyDeclaration(
     "FencedReturns",
     "The lock of a fenced node is free eventually, so that its LRM can guard services again, while it is connected.",
+)
+ROUNDS_END = PropertyDeclaration(
+    "RoundsEnd",
+    "Each round of a daemon ends, even if nothing else happens: at the latest with its exit, or a reply to a client.",
 )
 MOVES_PAUSE = PropertyDeclaration(
     "MovesPause",
