@@ -132,3 +132,8 @@ def list_new_names(tables: Mapping[str, Table]) -> list[str]:
 def list_new_rows(tables: Mapping[str, Table]) -> list[str]:
     """Return the ids of the rows that hacore lacks."""
     return [row.id for name, table in tables.items() for row in table.rows if row.id not in TABLES[name].by_id]
+
+
+def has_own_steps(tables: Mapping[str, Table]) -> bool:
+    """Return whether the tables have new rows or meanings, which the specification in TLA+ cannot judge."""
+    return bool(list_new_rows(tables) or as_variant(tables).meanings)

@@ -115,7 +115,7 @@ def check(
 
     --tables checks a variant of the tables: a Python module that defines them, or the edited output of `hacore protocol
     tables --json`. To change a guard there, edit its `text`. hacore's tables are used where FILE has none. A variant
-    may add states, rows, facts and actions, and a module also invariants and configurations:
+    may add states, rows, facts and actions, and a module also their meanings, invariants and configurations:
     docs/protocol.md#check-your-own-idea is a tutorial.
 
     --upgrade checks a rolling update and its rollback instead: clusters in which some daemons run the tables in OLD, as

@@ -22,7 +22,7 @@ from model_check.models.configs import LONG_REFINEMENT_CONFIGS, REFINEMENT_CONFI
 from model_check.tla.cross_check import format_refinement_settings, format_tables
 from model_check.tla.module_writer import format_name, module_text
 from model_check.tla.tlc import OPTIONS_PATTERN, SPEC_DIR, identify_tlc
-from model_check.variant import as_variant, list_new_rows
+from model_check.variant import as_variant, has_own_steps
 
 README_TEMPLATE = files("model_check.checks") / "tla_export.md.in"
 INCOMPLETE_MODULES = frozenset({"InterlockRefines", "Refines", "TraceHACluster"})
@@ -87,7 +87,7 @@ def _list_generated_configs(tables: Mapping[str, Table]) -> Iterator[ExportedCon
     for config in LONG_REFINEMENT_CONFIGS:
         model = _export_model(f"Model{name_model_config(config)}", config, tables)
         yield model
-        if not list_new_rows(tables):  # the specification describes hacore's steps, so it cannot judge new rows
+        if not has_own_steps(tables):
             yield _export_refinement(config, model)
     for config in as_variant(tables).configs:
         yield _export_model(f"Variant{name_model_config(config)}", config, tables)
