@@ -13,32 +13,54 @@
 (* service, and what two services share. The proof with Z3 has them: see README.md.     *)
 EXTENDS Naturals
 
-CONSTANTS Node,
-          Peer,  \* the daemons on whose clocks a lock can expire
-          W,     \* a deadline is W ticks after its request was sent
-          R,     \* the node has ended R ticks after a missed deadline
-          L      \* a lock expires L ticks after a renewal was carried out
+CONSTANTS
+  \* @type: Set(NODE);
+  Node,
+  \* @type: Set(PEER);
+  Peer,  \* the daemons on whose clocks a lock can expire
+  \* @type: Int;
+  W,     \* a deadline is W ticks after its request was sent
+  \* @type: Int;
+  R,     \* the node has ended R ticks after a missed deadline
+  \* @type: Int;
+  L      \* a lock expires L ticks after a renewal was carried out
 
 LockOutlastsNode == L >= W + R
 ASSUME LockOutlastsNode
 
-VARIABLES node,    \* node[n]: what is on node n
-          lock,    \* lock[n]: the node's lock in the store, and what others have seen since its last write
-          record   \* in the store: the service's home node, and its state, one of
-                   \*   "guarded": it runs only under the watchdog of its home
-                   \*   "frozen":  it may run there without one: it is new, or the LRM is updated
-                   \*   "down":    it runs nowhere
+(* The annotations with an at sign are types for the model checker Apalache.            *)
+\* @typeAlias: request = { due: Int, agreed: Set(PEER) };
+\* @typeAlias: node = { reset: Int, due: Int, active: Bool, service: Str, request: $request };
+\* @typeAlias: lock = { owner: Str, left: PEER -> Int, off: Bool };
+\* @typeAlias: record = { state: Str, home: NODE };
+Core_typedefs == TRUE
+
+VARIABLES
+  \* @type: NODE -> $node;
+  node,   \* node[n]: what is on node n
+  \* @type: NODE -> $lock;
+  lock,   \* lock[n]: the node's lock in the store, and what others have seen since its last write
+  \* @type: $record;
+  record  \* in the store: the service's home node, and its state, one of
+          \*   "guarded": it runs only under the watchdog of its home
+          \*   "frozen":  it may run there without one: it is new, or the LRM is updated
+          \*   "down":    it runs nowhere
+
+\* @type: <<NODE -> $node, NODE -> $lock, $record>>;
 vars == <<node, lock, record>>
 
+\* @type: $request;
 NoRequest == [due    |-> 0,   \* ticks until the deadline that an extension would allow
               agreed |-> {}]  \* the peers that have agreed to it
 
+\* @type: $node;
 Booted == [reset   |-> 0,       \* ticks until the watchdog ends the node; 0 if it is closed
            due     |-> 0,       \* ticks until the deadline that a granted renewal allows
            active  |-> FALSE,   \* the LRM has set such a deadline, so it may start services
            service |-> "none",  \* or "starting", or "running"
            request |-> NoRequest]
 
+\* @type: (Str, Int) => $lock;
 Written(owner, ticks) == [owner |-> owner,
                           left  |-> [p \in Peer |-> ticks],  \* until it expires on the clock of p
                           off   |-> FALSE]                   \* the node was off since this write
@@ -63,6 +85,8 @@ WriteState(new) == record' = [record EXCEPT !.state = new] /\ UNCHANGED <<node, 
 (* Time and faults. Clocks need not agree, but they run at the same rate.               *)
 
 Less(ticks) == IF ticks = 0 THEN 0 ELSE ticks - 1
+
+\* @type: ($node) => $node;
 Aged(old) == IF old.reset = 1 THEN Booted
              ELSE [old EXCEPT !.reset = Less(@), !.due = Less(@),
                               !.request = IF @.due > 1 THEN [@ EXCEPT !.due = @ - 1] ELSE NoRequest]
@@ -175,6 +199,7 @@ FeedAndKeep(n) ==  \* A renewal may be used again, and a request to the peers st
 ReportEnd(n) ==  \* An end that was verified counts without a watchdog, also for a frozen service.
   record.home = n /\ node[n].service = "none" /\ WriteState("down")
 
+\* @type: ($lock) => $lock;
 AfterArrival(old) ==  \* An earlier power-off still lets a master take the lock, but is no evidence for the service.
   IF old.off THEN Written(old.owner, 0) ELSE old
 
@@ -188,16 +213,57 @@ Next == BasicNext \/ \E n \in Node : FeedAndKeep(n) \/ ReportEnd(n) \/ Arrive(n)
 Spec == Init /\ [][Next]_vars
 
 -------------------------------------------------------------------------------
+(* The safety properties.                                                               *)
+
 Hosts == {n \in Node : node[n].service # "none"}
+Guards(n) == node[n].active \/ (n \in Hosts /\ record.state = "guarded")
 
 ResetBeforeTakeover ==  \* A node that has a guarded service, or may start one, ends before its lock can be taken.
-  \A n \in Node : node[n].active \/ (n \in Hosts /\ record.state = "guarded") =>
-    ~lock[n].off /\ \A p \in Peer : node[n].reset \in 1..lock[n].left[p]
+  \A n \in Node : Guards(n) => ~lock[n].off /\ \A p \in Peer : node[n].reset \in 1..lock[n].left[p]
 
 FenceBeforeRecover == record.state = "down" => Hosts = {}  \* So nothing is left when the home changes,
 SingleOwner == \A m, n \in Hosts : m = n                   \* and the service is never on two nodes.
 
-THEOREM Spec => [](TypeOK /\ ResetBeforeTakeover /\ FenceBeforeRecover /\ SingleOwner)
+Safety == ResetBeforeTakeover /\ FenceBeforeRecover /\ SingleOwner
+
+-------------------------------------------------------------------------------
+(* Why they hold. Safety alone is not inductive: a state can be safe, and yet have a    *)
+(* renewal in hand that would move the reset past the lock's expiry. Five more facts    *)
+(* exclude such states.                                                                 *)
+
+ReliesOnLock(n) == Guards(n) \/ node[n].due > 0
+
+(* Each deadline that a node could still set is as safe as the one that it has. Renew   *)
+(* and Agree establish that, because L >= W + R. Tick shortens both sides alike. So     *)
+(* Feed and Extend keep ResetBeforeTakeover.                                            *)
+
+RenewalBeforeTakeover ==
+  \A n \in Node : node[n].due > 0 => \A p \in Peer : node[n].due + R <= lock[n].left[p]
+
+AgreementBeforeTakeover ==
+  \A n \in Node : ReliesOnLock(n) => \A p \in node[n].request.agreed : node[n].request.due + R <= lock[n].left[p]
+
+(* So a lock does not expire while its node relies on it, and Fence has to wait. A lock *)
+(* that is held for fencing thus shows that the node has no guarded service. A          *)
+(* power-off shows that it has no service at all. These are the two cases of HasEnded.  *)
+
+LockIsHeld == \A n \in Node : ReliesOnLock(n) => lock[n].owner = "lrm" /\ ~lock[n].off
+OffHostsNothing == \A n \in Hosts : ~lock[n].off
+
+(* Evidence about the home is enough, because the service is nowhere else. So Recover   *)
+(* keeps FenceBeforeRecover, which in turn lets Place change the home.                  *)
+
+OnlyAtHome == Hosts \subseteq {record.home}
+
+Inductive == /\ TypeOK
+             /\ OnlyAtHome /\ OffHostsNothing /\ LockIsHeld
+             /\ RenewalBeforeTakeover /\ AgreementBeforeTakeover
+             /\ ResetBeforeTakeover /\ FenceBeforeRecover
+
+THEOREM Init => Inductive
+THEOREM Inductive /\ Next => Inductive'
+THEOREM Inductive => Safety
+THEOREM Spec => []Safety  \* by the three above
 
 (* Only for Core.cfg, to keep two nodes small: just one is extended or powered off.     *)
 OthersArePlain == \A n \in Node \ {CHOOSE m \in Node : TRUE} : node[n].request = NoRequest /\ ~lock[n].off

@@ -1,6 +1,6 @@
 ------------------------------ MODULE HACluster ------------------------------
 (* How hacore runs each service on one node and never on two. Read module Core first:   *)
-(* it has the reason in three pages. This module adds the daemons' phases, masters      *)
+(* it has the reason in four pages. This module adds the daemons' phases, masters       *)
 (* that decide and write in separate steps, and the optional features.                  *)
 (*                                                                                      *)
 (* Each node has an LRM (local resource manager), which starts and stops services       *)

@@ -22,4 +22,10 @@ AgreedByOne(n) == node[n].request.agreed # {}
 OffUnverified(n) == WriteLock(n, [lock[n] EXCEPT !.off = TRUE])
 
 OffOutlastsArrival(old) == old
+
+(* Weaker versions of the inductive invariant, and of its conjuncts.                    *)
+
+SafetyAlone == TypeOK /\ Safety
+
+Omitted == TRUE
 ===============================================================================
