@@ -13,5 +13,6 @@ pytestmark = pytest.mark.search
 
 
 @pytest.mark.parametrize("table", TABLES)
-def test_check_passes_no_unsafe_edit(table: str, tmp_path: Path) -> None:
-    run_command(sys.executable, "-m", "tools.table_edits", f"--directory={tmp_path}", f"{table}.", cwd=ROOT)
+def test_check_passes_no_harmful_edit(table: str, tmp_path: Path) -> None:
+    options = ("--only-harmful", f"--directory={tmp_path}")
+    run_command(sys.executable, "-m", "tools.table_edits", *options, f"{table}.", cwd=ROOT)

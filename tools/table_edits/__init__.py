@@ -1,1 +1,1 @@
-"""Let the simulator judge the checker: `hacore protocol check` must pass no edit that is unsafe in a simulation."""
+"""Let the simulator judge the checker: `hacore protocol check` must pass no edit that does harm in a simulation."""

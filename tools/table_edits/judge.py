@@ -1,4 +1,4 @@
-"""Simulate the edits, check the unsafe ones, and count the results."""
+"""Simulate the edits, check them, and keep the results in files."""
 
 from __future__ import annotations
 
@@ -12,21 +12,15 @@ from typing import TypeVar
 import msgspec
 
 from hacore.core.protocol.catalog import TABLES, export
-from model_check.mutants.operators import Mutant, mutate_table
+from model_check.mutants.operators import Mutant
 from tools.table_edits.edit_check import CheckedEdit, check_edit
 from tools.table_edits.edit_simulation import SimulatedEdit, needs_interlock, record_run, simulate_edit
+from tools.table_edits.edits import remove_dead_rows
 from tools.table_edits.hazards import HazardRun
 
-EDIT_KINDS = ("does not", "without", "given without", "leads to", "left out")
 SIMULATED_FILE, CHECKED_FILE = "simulated.jsonl", "checked.jsonl"
 
 Result = TypeVar("Result", SimulatedEdit, CheckedEdit)
-
-
-def list_edits(prefixes: Sequence[str]) -> list[Mutant]:
-    """Return the edits whose names begin with one of the prefixes."""
-    edits = (edit for table in TABLES.values() for edit in mutate_table(table) if edit.kind in EDIT_KINDS)
-    return list({edit.name: edit for edit in edits if edit.name.startswith(tuple(prefixes))}.values())
 
 
 def simulate_edits(
@@ -49,19 +43,19 @@ def simulate_edits(
 
 
 def check_edits(edits: Sequence[Mutant], directory: Path) -> dict[str, CheckedEdit]:
-    """Check each edit that has no result in the directory yet."""
+    """Return the results of these edits, and check those that have none in the directory yet."""
     results = _read_results(directory / CHECKED_FILE, CheckedEdit)
     due = [edit for edit in edits if edit.name not in results]
     if due:
         _require_own_tables_pass(directory)
     for number, edit in enumerate(due, 1):
         path = locate_edit(edit, directory)
-        path.write_text(json.dumps([export(edit.table)], indent=1))
+        path.write_text(json.dumps([export(remove_dead_rows(edit.table))], indent=1))
         result = results[edit.name] = check_edit(edit.name, path)
         _append_result(directory / CHECKED_FILE, result)
-        outcome = f"rejected by {result.group} {result.check}" if result.group else "PASSES"
+        outcome = f"refused by {result.refusal}: {result.check}" if result.refusal else "passes"
         print(f"checked {number} of {len(due)}: {edit.name}: {outcome}", flush=True)
-    return results
+    return {edit.name: results[edit.name] for edit in edits}
 
 
 def _require_own_tables_pass(directory: Path) -> None:
@@ -69,12 +63,12 @@ def _require_own_tables_pass(directory: Path) -> None:
     print("checking hacore's own tables", flush=True)
     path = directory / "unedited.json"
     path.write_text(json.dumps([export(table) for table in TABLES.values()]))
-    if (result := check_edit("", path)).group:
-        sys.exit(f"hacore's own tables fail {result.group} {result.check}; run `hacore protocol check --quick`")
+    if (result := check_edit("", path)).refusal:
+        sys.exit(f"hacore's own tables fail {result.check}; run `hacore protocol check --quick`")
 
 
 def locate_edit(edit: Mutant, directory: Path) -> Path:
-    """Return the file of an unsafe edit, for the option ``--tables``."""
+    """Return the file of a checked edit, for the option ``--tables``."""
     words = re.findall(r"[\w.]+", edit.name.replace("~", "not "))
     return directory / f"{'-'.join(words):.200}.json"
 
