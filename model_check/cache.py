@@ -50,21 +50,33 @@ def digest(*parts: object) -> str:
     return hashlib.sha256(repr(parts).encode()).hexdigest()[:32]
 
 
-def digest_program(paths: Iterable[Path]) -> str:
-    """Return a hash of these files and directories, and of the versions of Python and the solvers.
+def digest_program(paths: Iterable[Path], without: Iterable[Path] = ()) -> str:
+    """Return a hash of these files and directories, ``without`` some files, and of Python's and the solvers' versions.
 
     It depends on neither the place nor the times of the files, so a cache can be restored on another machine.
     """
-    contents = [
-        (str(file.relative_to(path)), hashlib.sha256(file.read_bytes()).digest())
-        for path in paths
-        for file in _list_files(path)
-    ]
-    return digest(contents, sys.version_info[:2], *map(version, SOLVER_PACKAGES))
+    left_out = set(map(str, without))
+    contents = []
+    for path in map(str, paths):
+        for file in _list_files(path):
+            if file not in left_out:
+                with open(file, "rb") as stream:  # noqa: PTH123 - paths take longer to make than files to read
+                    contents.append((file.removeprefix(path), hashlib.sha256(stream.read()).digest()))
+    return digest(contents, _list_versions())
 
 
-def _list_files(path: Path) -> list[Path]:
-    return [file for file in (path, *sorted(path.rglob("*"))) if file.is_file() and "__pycache__" not in file.parts]
+@functools.cache
+def _list_versions() -> tuple[object, ...]:
+    return sys.version_info[:2], *map(version, SOLVER_PACKAGES)
+
+
+def _list_files(path: str) -> list[str]:
+    """Return the files in and below a directory, or the file itself."""
+    found = [path] if Path(path).is_file() else []
+    for directory, inner, names in os.walk(path):
+        inner[:] = [name for name in inner if name != "__pycache__"]
+        found += [f"{directory}/{name}" for name in names]
+    return sorted(filter(os.path.isfile, found))
 
 
 class ResultCache:
@@ -75,11 +87,22 @@ class ResultCache:
     """
 
     def __init__(self, is_enabled: bool = True, tables: Iterable[Path] = ()) -> None:
-        self.is_enabled, self._inputs = is_enabled, (*INPUT_DIRS, *tables)
+        self.is_enabled = is_enabled
+        paths = (*INPUT_DIRS, *tables) if is_enabled else ()
+        self._inputs = [file for path in paths for file in _list_files(str(path))]
         self._change_times = self._read_change_times()
 
-    def _read_change_times(self) -> dict[Path, int]:
-        return {file: file.stat().st_ctime_ns for path in self._inputs for file in _list_files(path)}
+    @functools.cached_property
+    def checker_digest(self) -> str:
+        """A hash of the model checker's own files."""
+        return digest_program([Path(__file__).parent])
+
+    def _read_change_times(self) -> list[int]:
+        return [status.st_ctime_ns for status in map(os.stat, self._inputs)]
+
+    def has(self, key: str) -> bool:
+        """Return whether there is a result."""
+        return self.is_enabled and _find_path(key).exists()
 
     def load(self, key: str, kind: type[A]) -> A | None:
         """Return a result; None if there is none, or its file is damaged."""

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from model_check.checks.runner import Job, TableSource
     from model_check.mutants.runner import MutantResult
     from model_check.proof.induction import Obligation, Prover
+    from model_check.report.formats import Metadata
     from model_check.report.outcome import Check
     from model_check.wrong_protocols.wrong_protocol import WrongProtocol
 
@@ -110,13 +111,15 @@ def check(
 
     With --quiet or --json, a bar on stderr shows the progress. If stderr is no terminal, it gets a line per check.
 
-    Checks that have passed are cached, by a hash of the tables, of hacore's files, and of the versions of the solvers.
-    Such a line says `cached`. The cache is in $XDG_CACHE_HOME/hacore, or its results in $HACORE_RESULTS_DIR.
+    Checks that have passed are cached, by a hash of the rows that they use, of hacore's files, and of the versions of
+    the solvers. Such a line says `cached`. The cache is in $XDG_CACHE_HOME/hacore, or its results in
+    $HACORE_RESULTS_DIR.
 
     --tables checks a variant of the tables: a Python module that defines them, or the edited output of `hacore protocol
     tables --json`. To change a guard there, edit its `text`. hacore's tables are used where FILE has none. A variant
     may add states, rows, facts and actions, and a module also their meanings, invariants and configurations:
-    docs/protocol.md#check-your-own-idea is a tutorial.
+    docs/protocol.md#check-your-own-idea is a tutorial. If a changed row changes no obligation and no model, the check
+    says that the change is not checked.
 
     --upgrade checks a rolling update and its rollback instead: clusters in which some daemons run the tables in OLD, as
     printed by `hacore protocol tables --json` of the old version, and the others run the current tables, in every
@@ -130,17 +133,17 @@ def check(
         from model_check.cache import ResultCache
         from model_check.checks.runner import TLC_GROUPS, CheckRun, Level
         from model_check.report import formats
-        from model_check.report.github import as_github
-        from model_check.report.html_page import as_html
+        from model_check.report.github import annotate_unchecked_rows, as_github
         from model_check.report.outcome import worst_verdict
+    results = ResultCache(not no_cache, filter(None, (path, before)))  # first, so that it notices each later change
     tables = _open_tables(path)
     old = _open_old_tables(before, tables()) if before else None
     chosen = Level(level or "default")
     begin = time.monotonic()
     done = []
     ending = ""
-    with _report_model_errors(), progress_bar() as advance, ExitStack() as stack:
-        run = CheckRun(chosen, tables, old, ResultCache(not no_cache, filter(None, (path, before))), advance)
+    with needs_extra("check"), _report_model_errors(), progress_bar() as advance, ExitStack() as stack:
+        run = CheckRun(chosen, tables, old, results, advance)
         jobs = _select_jobs(run.list_jobs(), groups)
         for result in stack.enter_context(closing(run.run(jobs))):
             done.append(result)
@@ -150,22 +153,23 @@ def check(
                 log_progress(f"{len(done)} of {len(jobs)} checks done: {result.group} {result.name}")
             if ending := formats.describe_early_end(result):
                 break
+        unchecked = [] if worst_verdict(done) else run.list_unchecked_rows(jobs)
     about = {"this run": _describe_run(chosen, path, before)}
     if any(result.group in TLC_GROUPS for result in done):
         about |= _report_tlc()
     if is_json():
-        set_answer(formats.as_json(done, about))
+        set_answer(formats.as_json(done, about, unchecked))
     else:
-        if quiet and not before:
-            click.echo(fit_lines(formats.format_summary(done, tables())), nl=False)
+        _print_conclusions(done if quiet and not before else [], tables(), unchecked)
         print_fitted(f"{_format_counts(done)}, {time.monotonic() - begin:.0f} s{ending}")
     _write_picture(svg, done, tables, old)
     if junit:
-        junit.write_text(formats.as_junit(done))
+        junit.write_text(formats.as_junit(done, unchecked))
     if html:
-        html.write_text(as_html(done, about, tables(), old() if old else None), encoding="utf8")
+        _write_page(html, done, about, tables, old, unchecked_rows=unchecked)
     if github:
         print_lines(as_github(done, {source.path: source() for source in (tables, old) if source and source.path}))
+        print_lines(annotate_unchecked_rows(unchecked, path) if path else [])
     raise SystemExit(int(worst_verdict(done)))
 
 
@@ -220,11 +224,37 @@ def _print_check(result: Check) -> None:
     print_fitted(f"{format_check(result)}\n{format_problem(shown)}".strip())
 
 
+def _print_conclusions(checks: list[Check], tables: Mapping[str, Table], unchecked_rows: list[str]) -> None:
+    """Print what the checks have shown, unless none of it concerns the edit, and the rows that they do not cover."""
+    from model_check.checks.unchecked_rows import is_wholly_unchecked
+    from model_check.report.formats import describe_unchecked_row, format_summary
+
+    if not is_wholly_unchecked(tables, unchecked_rows):
+        click.echo(fit_lines(format_summary(checks, tables)), nl=False)
+    for row in unchecked_rows:
+        print_fitted(describe_unchecked_row(row))
+
+
 def _format_counts(done: list[Check]) -> str:
     failed = sum(bool(result.verdict) for result in done)
     cached = sum(result.is_cached for result in done)
     counts = f"{len(done)} checks, {failed} failed"
     return f"{counts}, {cached} from the cache" if cached else counts
+
+
+@needs_extra("check")
+def _write_page(
+    path: Path,
+    checks: list[Check],
+    about: Metadata,
+    tables: TableSource,
+    old: TableSource | None,
+    *,
+    unchecked_rows: list[str],
+) -> None:
+    from model_check.report.html_page import as_html
+
+    path.write_text(as_html(checks, about, tables(), old() if old else None, unchecked_rows), encoding="utf8")
 
 
 def _write_picture(path: Path | None, checks: list[Check], tables: TableSource, old: TableSource | None) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
@@ -26,7 +27,7 @@ from model_check.models.interlock.config import PROOF_CONFIG, InterlockConfig
 from model_check.models.interlock.invariants import list_auxiliary_invariants, list_goals
 from model_check.proof.induction import Prover, end_when_refuted
 from model_check.proof.invariants.new_states import view_as_own_states
-from model_check.proof.known_proofs import KnownProofs
+from model_check.proof.known_proofs import KnownProofs, digest_obligations
 from model_check.report.outcome import Check, Verdict
 from model_check.tla.module_writer import module_text
 from model_check.tla.tlc import TlcError, TlcVerdict, run_tlc
@@ -117,12 +118,13 @@ def prove_holds(tables: Mapping[str, Table], results: ResultCache) -> Check:
 def _prove(prover: Prover, results: ResultCache, name: str, sentence: str) -> Check:
     proved = KnownProofs(prover, results)
     properties = len(prover.model.invariants)
-    return summarise_proof(
+    check = summarise_proof(
         proved.complete(end_when_refuted(proved.prove_missing())),
         name,
         sentence,
         {"conjuncts": len(prover.invariants) - properties, "properties": properties},
     )
+    return replace(check, model_digest=digest_obligations(prover))
 
 
 def check_interlock_refinement(config: InterlockConfig, tables: Callable[[], Mapping[str, Table]]) -> Check:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from functools import partial
 from operator import is_
 
 from hacore.core.protocol.table import Table
 from model_check.cache import ResultCache
-from model_check.checks.known_explorations import explore_once
+from model_check.checks.known_explorations import GroundSummary, explore_once
 from model_check.checks.safety import config_figures
 from model_check.explore import explore
 from model_check.explore.fair_cycles import Fairness, find_lasso
@@ -39,7 +40,26 @@ def check_liveness(prop: LivenessProperty, tables: Mapping[str, Table], results:
         return check.judge(Verdict.LIVENESS, f"{prop.name} does not hold{ends}", narrate(stall, search.ground, tables))
 
     fair_steps = [(group.strong, [*map(group.instances, search.ground.instances)]) for group in search.fairness]
-    return explore_once(run, results, search.ground, (search.given, search.goal), fair_steps, prop.name, sentence)
+    formulas, marks = (search.given, search.goal), mark_fair_steps(prop, search.ground, tables)
+    return explore_once(run, results, search.ground, formulas, fair_steps, prop.name, sentence, marks=marks)
+
+
+def mark_fair_steps(
+    prop: LivenessProperty, ground: GroundModel, tables: Mapping[str, Table]
+) -> dict[int, list[object]]:
+    """Return by number the assumptions that apply to each instance. Each of them forms its groups by name."""
+    marks = defaultdict[int, list[object]](list)
+    for assumption in prop.assumptions:
+        for group in assumption.groups(ground, tables):
+            for instance in filter(group.instances, ground.instances):
+                marks[instance.number].append((assumption.name, group.strong))
+    return marks
+
+
+def digest_liveness_model(prop: LivenessProperty, tables: Mapping[str, Table]) -> str:
+    """Return the hash of the model that :func:`check_liveness` explores."""
+    ground = StallSearch(prop, tables).ground
+    return GroundSummary.of(ground, mark_fair_steps(prop, ground, tables)).key
 
 
 def describe_liveness(prop: LivenessProperty) -> str:

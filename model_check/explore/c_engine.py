@@ -1,7 +1,7 @@
-"""The fast engine: generates C code for a model, compiles it and caches the library.
+"""The fast engine: a search in C, which gets the model as a circuit.
 
-Needs a C compiler: ``cc``, or the command in ``$CC``. Libraries are cached in ``$XDG_CACHE_HOME/hacore`` by the hash of
-their source, so a model is compiled once, whatever the initial states, limits and invariants of later runs.
+Needs a C compiler: ``cc``, or the command in ``$CC``. The search is compiled once for each size of a state, and its
+library is cached in ``$XDG_CACHE_HOME/hacore`` by the hash of its source.
 """
 
 from __future__ import annotations
@@ -14,23 +14,28 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+import weakref
+from collections.abc import Callable, Iterable
 from functools import cached_property
+from itertools import chain
 from pathlib import Path
 
 import numpy as np
 
 from model_check.cache import cache_dir, digest
-from model_check.explore.c_source import generate_source
+from model_check.explore.circuit import BITS_PER_WORD, EVER, NEVER, Circuit, CircuitStep
 from model_check.explore.result import PROGRESS_INTERVAL_S, Engine, EngineTask, Exploration, Progress, Words
 from model_check.language.ground import State
 
-FLAGS = ("-std=gnu11", "-shared", "-fPIC", "-pthread")
+FLAGS = ("-std=gnu11", "-shared", "-fPIC", "-pthread", "-O2")
 SEARCH_SOURCE = Path(__file__).with_name("search.c.in")
 MAX_THREADS = 64
-U64, U8 = ctypes.c_uint64, ctypes.c_uint8
-U64_POINTER, U8_POINTER = ctypes.POINTER(U64), ctypes.POINTER(U8)
-NO_NUMBER = (1 << 64) - 1
+U64 = ctypes.c_uint64
+U32 = ctypes.c_uint32
+U8 = ctypes.c_uint8
+U64_POINTER, U32_POINTER, U8_POINTER = ctypes.POINTER(U64), ctypes.POINTER(U32), ctypes.POINTER(U8)
+ALL_BITS = (1 << 64) - 1
+NO_NUMBER = ALL_BITS
 """Marks that no violation or deadlock was found."""
 
 
@@ -44,15 +49,47 @@ def compiler_command() -> list[str]:
     return command if command and shutil.which(command[0]) else []
 
 
+class GatesStruct(ctypes.Structure):
+    """The gates of a circuit, as in ``search.c.in``."""
+
+    _fields_ = [("count", ctypes.c_int64), ("inputs", U32_POINTER)]
+
+    @classmethod
+    def of(cls, circuit: Circuit) -> GatesStruct:
+        return cls(len(circuit.gates), _make_array(U32, chain.from_iterable(circuit.gates)))
+
+
 class ModelStruct(ctypes.Structure):
-    """The functions and sizes of a compiled model, as in ``search.c.in``."""
+    """A model, as in ``search.c.in``."""
 
     _fields_ = [
-        ("expand", ctypes.c_void_p),
-        ("inspect", ctypes.c_void_p),
+        ("for_steps", GatesStruct),
+        ("for_checks", GatesStruct),
         ("instances", ctypes.c_int64),
+        ("invariants", ctypes.c_int64),
         ("sometimes", ctypes.c_int64),
+        ("steps", U64_POINTER),
+        ("bits", U32_POINTER),
+        ("checks", U32_POINTER),
     ]
+
+
+def _make_array(kind: type[U32 | U64], numbers: Iterable[int]) -> object:
+    listed = [*numbers]
+    return (kind * len(listed))(*listed)
+
+
+def _pack_step(step: CircuitStep, word_count: int) -> tuple[list[int], list[int]]:
+    """Return the numbers of a step's structure in ``search.c.in``, and those of its computed bits."""
+    kept, ones, computed = [ALL_BITS] * word_count, [0] * word_count, []
+    for bit, wire in step.bits.items():
+        word, shift = divmod(bit, BITS_PER_WORD)
+        if wire in {NEVER, EVER}:
+            kept[word] &= ~(1 << shift)
+            ones[word] |= wire << shift
+        else:
+            computed.append((bit, wire))
+    return [step.guard, len(computed), *kept, *ones], [*chain.from_iterable(computed)]
 
 
 class SearchStruct(ctypes.Structure):
@@ -78,13 +115,13 @@ class SearchStruct(ctypes.Structure):
         ("expanded", U64_POINTER),
         ("most", U64),
         ("bounds", U64_POINTER),
-        ("arrays", U64_POINTER * MAX_THREADS),
+        ("arrays", ctypes.c_void_p * MAX_THREADS),
         ("rest", U64 * 64),
     ]
 
 
 class CEngine(Engine):
-    """A ground model's library and that of the search, loaded."""
+    """The library of the search, and a ground model in the form that it takes."""
 
     name = "c"
 
@@ -97,10 +134,20 @@ class CEngine(Engine):
 
     @cached_property
     def _model(self) -> ModelStruct:
-        # A search mostly waits for memory, so more optimisation of the model costs more time than it saves.
-        library = ctypes.CDLL(str(compile_library(generate_source(self.ground, self.sometimes), "-Og")))
-        functions = (ctypes.cast(function, ctypes.c_void_p) for function in (library.expand, library.inspect))
-        return ModelStruct(*functions, len(self.ground.instances), len(self.sometimes))
+        ground = self.ground
+        for_steps, for_checks = Circuit(ground), Circuit(ground)
+        steps = [_pack_step(for_steps.add_step(instance), ground.word_count) for instance in ground.instances]
+        checks = [*map(for_checks.add_formula, (*ground.invariants.values(), *self.sometimes))]
+        return ModelStruct(
+            for_steps=GatesStruct.of(for_steps),
+            for_checks=GatesStruct.of(for_checks),
+            instances=len(steps),
+            invariants=len(ground.invariants),
+            sometimes=len(self.sometimes),
+            steps=_make_array(U64, (number for numbers, _ in steps for number in numbers)),
+            bits=_make_array(U32, (number for _, numbers in steps for number in numbers)),
+            checks=_make_array(U32, checks),
+        )
 
     def run(self, task: EngineTask) -> Exploration:
         ground, threads = self.ground, task.threads
@@ -123,19 +170,22 @@ class CEngine(Engine):
         )
         try:
             self._search(run, task.progress)
-            if run.failed:
-                raise MemoryError(f"no memory for more than {sum(run.found[:threads]):,} states; set a limit")
-            return Exploration(
-                self,
-                [*fired],
-                [*map(bool, seen)],
-                self._read_levels(run),
-                None if broken[0] == NO_NUMBER else ([*ground.invariants][broken[0]], tuple(broken[1:])),
-                None if stuck[0] == NO_NUMBER else tuple(stuck[1:]),
-                bool(run.complete),
-            )
         finally:
-            self.library.release(ctypes.byref(run))
+            arrays = [self._adopt_states(run, thread) for thread in range(threads)]
+            bounds = [] if run.failed else run.bounds[: run.depth * threads]
+            self.library.release_bounds(ctypes.byref(run))
+        if run.failed:
+            raise MemoryError(f"no memory for more than {sum(run.found[:threads]):,} states; set a limit")
+        by_thread = (np.split(array, bounds[thread::threads])[:-1] for thread, array in enumerate(arrays))
+        return Exploration(
+            self,
+            [*fired],
+            [*map(bool, seen)],
+            [*zip(*by_thread, strict=True)],
+            None if broken[0] == NO_NUMBER else ([*ground.invariants][broken[0]], tuple(broken[1:])),
+            None if stuck[0] == NO_NUMBER else tuple(stuck[1:]),
+            bool(run.complete),
+        )
 
     def _search(self, run: SearchStruct, progress: Callable[[Progress], None]) -> None:
         """Search in a thread, so that progress can be reported and an interrupt stops the search."""
@@ -152,13 +202,13 @@ class CEngine(Engine):
             run.stop = 1
             search.join()
 
-    def _read_levels(self, run: SearchStruct) -> list[Words]:
-        """Copy the levels. Each thread has a part of each level in its own array."""
-        by_thread = []
-        for thread, ends in enumerate(np.ctypeslib.as_array(run.bounds, (run.depth, run.threads)).T.tolist()):
-            states = np.ctypeslib.as_array(run.arrays[thread], (ends[-1], self.ground.word_count))
-            by_thread.append(np.split(states, ends[:-1]))
-        return [*map(np.concatenate, zip(*by_thread, strict=True))]
+    def _adopt_states(self, run: SearchStruct, thread: int) -> Words:
+        """Return the states that a thread has found. Their memory is released when nothing refers to them any more."""
+        if not (address := run.arrays[thread]):
+            return np.zeros((0, self.ground.word_count), np.uint64)
+        memory = (U64 * (run.found[thread] * self.ground.word_count)).from_address(address)
+        weakref.finalize(memory, self.library.release_states, ctypes.c_void_p(address), U64(run.most))
+        return np.frombuffer(memory, np.uint64).reshape(-1, self.ground.word_count)
 
     def predecessor(self, states: Words, target: State) -> State:
         goal = (U64 * len(target))(*target)
@@ -170,10 +220,10 @@ class CEngine(Engine):
 # ------------------------------------------------------------------------------------------------------- libraries
 
 
-def compile_library(text: str, optimisation: str = "-O2") -> Path:
+def compile_library(text: str) -> Path:
     """Return the compiled library of a source text. Concurrent processes may compile the same file; the last one
     wins."""
-    command = [*compiler_command(), *FLAGS, optimisation]
+    command = [*compiler_command(), *FLAGS]
     kept = cache_dir() / f"{digest(command, text)}.so"
     if not kept.exists():
         with tempfile.TemporaryDirectory(dir=kept.parent) as scratch:

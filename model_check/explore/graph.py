@@ -8,8 +8,6 @@ from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
-from scipy.sparse import csr_array
-from scipy.sparse.csgraph import connected_components
 
 from model_check.explore.batch_eval import Batch, Mask, Rows, map_chunks
 from model_check.explore.result import Words
@@ -63,6 +61,10 @@ class Graph:
 
     def components(self, live: Mask) -> Numbers:
         """Return for each state the number of its strongly connected component among the ``live`` states."""
+        # scipy takes longer to import than a check takes whose models are all in the cache.
+        from scipy.sparse import csr_array  # noqa: PLC0415 - see above
+        from scipy.sparse.csgraph import connected_components  # noqa: PLC0415 - see above
+
         kept = np.flatnonzero(live[self.source] & live[self.target])
         first = np.searchsorted(self.source[kept], np.arange(self.size + 2))
         shape = (self.size + 1, self.size + 1)

@@ -21,7 +21,7 @@ class NumpyEngine(Engine):
         visited, begin = VisitedStates(), time.perf_counter()
         level = visited.add(task.starts)
         while len(level):
-            found.levels.append(level)
+            found.level_parts.append((level,))
             self._inspect(task, found)
             if found.violated or found.deadlocked or found.distinct >= task.limit:
                 return found
@@ -42,7 +42,7 @@ class NumpyEngine(Engine):
 
     def _inspect(self, task: EngineTask, found: Exploration) -> None:
         """Note which of ``sometimes`` hold in the last level, and its first violated invariant."""
-        level = found.levels[-1]
+        (level,) = found.level_parts[-1]
         for number, formula in enumerate(self.sometimes):
             found.seen[number] |= bool(evaluate_all(self.ground, formula, level).any())
         for name in compress(self.ground.invariants, task.wanted):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import ClassVar, NamedTuple, TypeAlias
 
 import numpy as np
@@ -81,8 +82,8 @@ class Exploration:
     """For each instance, the number of expanded states in which its guard held."""
     seen: list[bool]
     """For each of ``sometimes``, whether it holds in some state."""
-    levels: list[Words]
-    """The states by distance from the initial ones."""
+    level_parts: list[tuple[Words, ...]]
+    """The states by distance from the initial ones. Each thread has found a part of each level."""
     violated: tuple[str, State] | None = None
     """A violated invariant and a state that violates it, from the shallowest level that has any."""
     deadlocked: State | None = None
@@ -90,17 +91,22 @@ class Exploration:
     complete: bool = False
     """Whether all reachable states were visited: no limit or violation stopped the search."""
 
+    @cached_property
+    def levels(self) -> list[Words]:
+        """The levels, each in one piece. This copies all states."""
+        return [*map(np.concatenate, self.level_parts)]
+
     @property
     def distinct(self) -> int:
-        return sum(map(len, self.levels))
+        return sum(len(part) for parts in self.level_parts for part in parts)
 
     @property
     def depth(self) -> int:
-        return len(self.levels)
+        return len(self.level_parts)
 
     @property
     def counts(self) -> Counts:
-        return Counts(self.distinct, len(self.levels[0]) + sum(self.fired), self.depth)
+        return Counts(self.distinct, sum(map(len, self.level_parts[0])) + sum(self.fired), self.depth)
 
     def shortest_run(self, state: State) -> list[RunStep]:
         """Return the steps of a shortest run to a state that was visited, by walking back over the levels."""

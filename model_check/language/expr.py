@@ -2,7 +2,7 @@
 
 See :mod:`model_check.language.model` for the purpose of the language. This module holds its expression graph: equal
 expressions are the same object, constants are folded as expressions are built, and misuse of Python's own operators
-raises an error that suggests what to write instead.
+raises an error that suggests what to write instead. Models repeat the same few formulas, so the builders are cached.
 """
 
 from __future__ import annotations
@@ -134,7 +134,7 @@ class Expr:
         raise LangError(f"a symbolic value cannot be searched: write x.isin(...) instead of 'x in ...'; {ADVICE}")
 
     def __eq__(self, other: object) -> Expr:  # type: ignore[override]
-        return equal(self, lift(other, self.type))
+        return _equal_name(self, other) if isinstance(other, str) else equal(self, lift(other, self.type))
 
     def __ne__(self, other: object) -> Expr:  # type: ignore[override]
         return ~(self == other)
@@ -183,7 +183,7 @@ class Expr:
 
     def map_parts(self, convert: Callable[[Expr], Any]) -> tuple[Any, ...]:
         """Return the arguments, after converting those that are expressions."""
-        return tuple(convert(arg) if isinstance(arg, Expr) else arg for arg in self.args)
+        return tuple([convert(arg) if isinstance(arg, Expr) else arg for arg in self.args])
 
     def flatten(self, op: str) -> list[Expr]:
         """Return the parts of a chain such as ``a & b & c``; the expression itself if it has another operator."""
@@ -247,6 +247,7 @@ def type_family(type_: Type) -> object:
     return type_.domain if isinstance(type_, Ref) else type(type_) if isinstance(type_, Count | Timer) else type_
 
 
+@cache
 def equal(left: Expr, right: Expr) -> Expr:
     if type_family(left.type) != type_family(right.type):
         raise LangError(f"{left!r} ({left.type}) and {right!r} ({right.type}) cannot be equal; {ADVICE}")
@@ -261,6 +262,11 @@ def equal(left: Expr, right: Expr) -> Expr:
     if _sort_key(left) > _sort_key(right):
         left, right = right, left
     return Expr("equal", (left, right), BOOL)
+
+
+@cache
+def _equal_name(left: Expr, name: str) -> Expr:
+    return equal(left, lift(name, left.type))
 
 
 def _sort_key(expr: Expr) -> tuple[bool, str, str, int]:
@@ -285,6 +291,7 @@ def _is_negation(left: Expr, right: Expr) -> bool:
     return (left.op == "not" and left.args[0] is right) or (right.op == "not" and right.args[0] is left)
 
 
+@cache
 def conjunction(left: Expr, right: Expr) -> Expr:
     require_truths(left, right)
     if left is FALSE or right is FALSE or _is_negation(left, right):
@@ -294,6 +301,7 @@ def conjunction(left: Expr, right: Expr) -> Expr:
     return left if right is TRUE else Expr("and", (left, right), BOOL)
 
 
+@cache
 def disjunction(left: Expr, right: Expr) -> Expr:
     require_truths(left, right)
     if left is TRUE or right is TRUE or _is_negation(left, right):
@@ -303,6 +311,7 @@ def disjunction(left: Expr, right: Expr) -> Expr:
     return left if right is FALSE else Expr("or", (left, right), BOOL)
 
 
+@cache
 def negation(part: Expr) -> Expr:
     require_truths(part)
     if part.op == "const":

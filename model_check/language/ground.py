@@ -9,7 +9,7 @@ Values are encoded by :mod:`model_check.language.state_encoding`: a packed state
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from functools import cached_property
 from typing import Any, TypeAlias
@@ -24,16 +24,19 @@ State: TypeAlias = tuple[int, ...]
 
 
 class GroundModel:
-    """A grounded model. Raises :class:`LangError` if an action may write one place twice."""
+    """A grounded model. Raises :class:`LangError` if an action may write one place twice.
 
-    def __init__(self, model: Model) -> None:
+    If the model is a part of another one, ``values`` has those that each field can have in the whole.
+    """
+
+    def __init__(self, model: Model, values: Mapping[str, Collection[int]] = {}) -> None:
         self.model = model
         raw = UnrolledModel(model)
-        coder = StateEncoder(raw)
+        coder = StateEncoder(raw, values)
         # Instances that can never fire write nothing, so further ones may turn out never to fire.
         while any(coder.encode(instance.guard) is FALSE for instance in raw.instances):
             raw.instances = [instance for instance in raw.instances if coder.encode(instance.guard) is not FALSE]
-            coder = StateEncoder(raw)
+            coder = StateEncoder(raw, values)
         self._raw, self._coder = raw, coder
         self.slots = coder.slots
         self.word_count = max((slot.word for slot in self.slots if slot.bits), default=0) + 1

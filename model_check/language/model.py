@@ -27,9 +27,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
-from inspect import signature
+from inspect import CO_VARARGS, signature
 from itertools import product
 from operator import is_
+from types import FunctionType
 from typing import Any, TypeAlias
 
 from model_check.language.expr import (
@@ -134,7 +135,7 @@ class Action:
     """Whether time passes in this step, so that all timers advance."""
     tags: frozenset[str] = frozenset()
 
-    @property
+    @cached_property
     def guard(self) -> Expr:
         return all_of(self.guards)
 
@@ -202,7 +203,9 @@ class Context:
 
     def symbol(self, name: str) -> Expr:
         """Return the action's parameter of this name."""
-        return self.params.setdefault(name, Expr("param", (name,), Ref(self.model.domains[name[0]])))
+        if name not in self.params:
+            self.params[name] = Expr("param", (name,), Ref(self.model.domains[name[0]]))
+        return self.params[name]
 
     def apply(self, body: ActionBody) -> None:
         """Add the parameters, guards and writes of a function to the action."""
@@ -228,9 +231,15 @@ class Context:
         require_truths(*lifted)
         self.guards.extend(lifted)
 
+    def _read_stored(self, name: str, index: Sequence[Any]) -> Expr:
+        key = name, *index
+        if key not in self.model.reads:
+            field_ = self._find_field(name)
+            self.model.reads[key] = Expr("get", (field_, *_lift_index(field_, index)), field_.type)
+        return self.model.reads[key]
+
     def read(self, name: str, index: Sequence[Any]) -> Expr:
-        field_ = self._find_field(name)
-        stored = Expr("get", (field_, *_lift_index(field_, index)), field_.type)
+        stored = self._read_stored(name, index)
         value = stored
         for real, alias in self.aliases.get(name, {}).items():
             value = ite(stored == real, alias, value)
@@ -243,11 +252,12 @@ class Context:
             for at, given in enumerate(index)
             if isinstance(given, slice)
         }
-        place = _lift_index(field_, [free.get(at, given) for at, given in enumerate(index)])
+        place = self._read_stored(name, [free.get(at, given) for at, given in enumerate(index)]).args[1:]
         lifted = lift(value(*free.values()) if callable(value) else value, field_.type)
         _refuse_impossible(field_, lifted)
-        if any(_is_at(update, field_, place) for update in self.updates):
-            raise LangError(f"{name} is written twice at the same place in one action")
+        for update in self.updates:
+            if update.field is field_ and _is_at(update, field_, place):
+                raise LangError(f"{name} is written twice at the same place in one action")
         self.updates.append(Update(field_, place, tuple(free.values()), lifted))
 
     def overwrite(self, name: str, index: Sequence[Any], value: bool | str) -> None:
@@ -263,6 +273,12 @@ def _is_at(update: Update, field_: Field, place: Sequence[Expr]) -> bool:
 
 
 def list_parameters(function: Callable[..., object]) -> list[str]:
+    """Return the names of the parameters that have no value yet. The first two cases only save time."""
+    if isinstance(function, partial):
+        return [name for name in list_parameters(function.func)[len(function.args) :] if name not in function.keywords]
+    if isinstance(function, FunctionType) and not function.__code__.co_flags & CO_VARARGS:
+        count = function.__code__.co_argcount - len(function.__defaults__ or ())
+        return [*function.__code__.co_varnames[:count]]
     return [name for name, parameter in signature(function).parameters.items() if parameter.default is parameter.empty]
 
 
@@ -296,6 +312,8 @@ class Model:
         self.actions: list[Action] = []
         self.invariants: dict[str, Expr] = {}
         self.premises: list[Premise] = []
+        self.reads: dict[tuple[object, ...], Expr] = {}
+        """The expressions that read a field, by its name and index. Most actions read and write the same places."""
 
     @cached_property
     def domains(self) -> dict[str, Domain]:

@@ -8,7 +8,6 @@ those that are reached. So a model can be declared with every feature, and costs
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
@@ -34,6 +33,9 @@ from model_check.language.model import Action, Field, format_place
 from model_check.language.unroll import UnrolledModel, plus
 
 WORD_BITS = 64
+BOTH = frozenset({0, 1})
+TRUTH_VALUES = {(True, False): frozenset({0}), (False, True): frozenset({1}), (True, True): BOTH}
+"""The values of a formula, by whether it can be false, and whether it can be true."""
 
 
 @dataclass(frozen=True)
@@ -82,37 +84,52 @@ class Instance:
 
 
 class ValueSets:
-    """An upper bound on each field's values: the smallest sets closed under the actions that may fire."""
+    """An upper bound on each field's values: the smallest sets closed under the actions that may fire.
 
-    def __init__(self, unrolled: UnrolledModel) -> None:
+    They include the ``given`` values, by field.
+    """
+
+    def __init__(self, unrolled: UnrolledModel, given: Mapping[str, Iterable[int]]) -> None:
         self.unrolled = unrolled
-        self.possible_values = cache(lambda expr: frozenset(self._possible_values(expr)))
+        self._values: dict[Expr, frozenset[int]] = {}
         self.by_field = {
-            name: set(range(field_.type.size)) if field_.chosen else {field_.initial_number}
+            name: frozenset(range(field_.type.size) if field_.chosen else [field_.initial_number])
             for name, field_ in unrolled.model.fields.items()
         }
+        for name, numbers in given.items():
+            self.by_field[name] |= frozenset(numbers)
         self._close()
         for field_ in unrolled.model.fields.values():
             if isinstance(field_.type, Count | Timer):
-                self.by_field[field_.name] = set(range(max(self.by_field[field_.name]) + 1))
+                self.by_field[field_.name] = frozenset(range(max(self.by_field[field_.name]) + 1))
 
     def _close(self) -> None:
         """Add written values until none is new. Sets only grow, so a guard that may hold is not evaluated again."""
-        disabled = dict(enumerate(self.unrolled.instances))
-        writes: dict[Field, set[Expr]] = defaultdict(set)
+        disabled = self.unrolled.instances
+        writes: set[tuple[int, Expr]] = set()
         grown = True
         while grown:
-            for number, (_, _, guard, updates) in list(disabled.items()):
-                if 1 in self.possible_values(guard):
-                    del disabled[number]
-                    for slot, expr in updates.items():
-                        writes[self.unrolled.places[slot][0]].add(expr)
+            still_disabled = []
+            for instance in disabled:
+                if 1 in self.possible_values(instance.guard):
+                    writes.update(instance.updates.items())
+                else:
+                    still_disabled.append(instance)
+            disabled = still_disabled
             grown = False
-            for field_, exprs in writes.items():
-                found = self._clip(field_, set().union(*map(self.possible_values, exprs)))
-                grown |= not found <= self.by_field[field_.name]
-                self.by_field[field_.name] |= found
-            self.possible_values.cache_clear()
+            for slot, expr in writes:
+                field_ = self.unrolled.places[slot][0]
+                known = self.by_field[field_.name]
+                found = self.possible_values(expr)
+                if not found <= known and not self._clip(field_, found) <= known:
+                    self.by_field[field_.name] = known | self._clip(field_, found)
+                    grown = True
+            writes = {write for write in writes if write[1].op != "const"}
+            self._forget_values()
+
+    def _forget_values(self) -> None:
+        """Forget the results that may have grown. A formula that can be both true and false stays so."""
+        self._values = {expr: values for expr, values in self._values.items() if values is BOTH}
 
     @staticmethod
     def _clip(field_: Field, numbers: Iterable[int]) -> set[int]:
@@ -120,35 +137,38 @@ class ValueSets:
         last, stays = field_.type.size - 1, isinstance(field_.type, Count | Timer)
         return {min(number, last) for number in numbers if number >= 0 and (stays or number <= last)}
 
-    def _possible_values(self, expr: Expr) -> Iterator[int]:  # noqa: PLR0912 - one case per operator
-        args = expr.args
-        match expr.op:
-            case "const":
-                yield args[0]
-            case "var":
-                yield from self.by_field[self.unrolled.places[args[0]][0].name]
-            case "plus":
-                yield from (number + args[1] for number in self.possible_values(args[0]))
-            case "not":
-                yield from (1 - number for number in self.possible_values(args[0]))
-            case "and" | "or":
-                decides, left = int(expr.op == "or"), self.possible_values(args[0])
-                if decides in left:
-                    yield decides
-                if 1 - decides in left:
-                    yield from self.possible_values(args[1])
-            case "ite":
-                for number in self.possible_values(args[0]):
-                    yield from self.possible_values(args[2 - number])
-            case _:
-                left, right = self.possible_values(args[0]), self.possible_values(args[1])
-                if expr.op == "less":
-                    yield from {int(a < b) for a in (min(left), max(left)) for b in (min(right), max(right))}
-                else:
-                    if left & right:
-                        yield 1
-                    if len(left | right) > 1:
-                        yield 0
+    def possible_values(self, expr: Expr) -> frozenset[int]:
+        """Return the values that an expression can have."""
+        if (values := self._values.get(expr)) is None:
+            values = self._values[expr] = self._compute_values(expr)
+        return values
+
+    def _compute_values(self, expr: Expr) -> frozenset[int]:
+        if expr.op == "const":
+            return frozenset(expr.args)
+        if expr.op == "var":
+            return self.by_field[self.unrolled.places[expr.args[0]][0].name]
+        first = self.possible_values(expr.args[0])
+        if expr.op == "plus":
+            return frozenset(number + expr.args[1] for number in first)
+        if expr.op == "ite":
+            return frozenset().union(*(self.possible_values(expr.args[2 - number]) for number in first))
+        return TRUTH_VALUES[self._compute_truth(expr, first)]
+
+    def _compute_truth(self, expr: Expr, first: frozenset[int]) -> tuple[bool, bool]:
+        """Return whether a formula can be false, and whether it can be true, given the values of its first part."""
+        if expr.op == "not":
+            return 1 in first, 0 in first
+        if (expr.op == "and" and 1 not in first) or (expr.op == "or" and 0 not in first):
+            return 0 in first, 1 in first
+        second = self.possible_values(expr.args[1])
+        if expr.op == "and":
+            return 0 in first or 0 in second, 1 in second
+        if expr.op == "or":
+            return 0 in second, 1 in first or 1 in second
+        if expr.op == "less":
+            return max(first) >= min(second), min(first) < max(second)
+        return len(first) > 1 or first != second, not first.isdisjoint(second)
 
 
 # ---------------------------------------------------------------------------------------------------------- coding
@@ -157,8 +177,8 @@ class ValueSets:
 class StateEncoder:
     """Converts expressions over values to expressions over codes."""
 
-    def __init__(self, unrolled: UnrolledModel) -> None:
-        self.unrolled, self.values = unrolled, ValueSets(unrolled)
+    def __init__(self, unrolled: UnrolledModel, given: Mapping[str, Iterable[int]]) -> None:
+        self.unrolled, self.values = unrolled, ValueSets(unrolled, given)
         self.codes = {name: tuple(sorted(numbers)) for name, numbers in self.values.by_field.items()}
         self.slots = tuple(self._layout())
         self.encode = cache(self._encode)

@@ -7,7 +7,7 @@ A *place* is a field at one index; ``var k`` is place number k. Values are still
 from __future__ import annotations
 
 import operator
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from model_check.language.expr import (
@@ -23,7 +23,7 @@ from model_check.language.expr import (
     ite,
     less,
 )
-from model_check.language.model import Action, Field, Model, list_bindings
+from model_check.language.model import Action, Field, Model, Update, list_bindings
 
 
 def plus(expr: Expr, by: int) -> Expr:
@@ -53,6 +53,7 @@ class UnrolledModel:
         self.variables = [Expr("var", (number,), field_.type) for number, (field_, _) in enumerate(self.places)]
         self._numbers = {(field_.name, index): number for number, (field_, index) in enumerate(self.places)}
         self._memo: dict[tuple[int, ...], Expr] = {}
+        self._writes: dict[tuple[object, ...], list[tuple[int, Expr]]] = {}
         self.instances = [
             RawInstance(action, binding, guard, self._updates(action, binding))
             for action in model.actions
@@ -61,25 +62,33 @@ class UnrolledModel:
         ]
 
     def _updates(self, action: Action, binding: dict[str, int]) -> dict[int, Expr]:
-        updates = {
-            number: ite(var == 0, var, plus(var, -1))
-            for number, var in enumerate(self.variables)
-            if action.passes_time and isinstance(var.type, Timer)
-        }
+        updates = {}
+        if action.passes_time:
+            timers = (var for var in self.variables if isinstance(var.type, Timer))
+            updates = {var.args[0]: ite(var == 0, var, plus(var, -1)) for var in timers}
+        bound = tuple(binding.items())
         for update in action.updates:
-            for free in list_bindings(update.free):
-                value, *index = (self.ground(part, binding | free) for part in (update.value, *update.index))
-                for target in update.field.indices:
-                    hit, number = all_of(map(operator.eq, index, target)), self._numbers[update.field.name, target]
-                    if hit is FALSE:
-                        continue
-                    if number in updates:
-                        raise LangError(f"{action.name} may write {update.field.name}{list(target)} twice")
-                    updates[number] = ite(hit, value, self.variables[number])
+            key = update.field.name, update.index, update.free, update.value, bound  # most actions share some updates
+            if key not in self._writes:
+                self._writes[key] = [*self._list_writes(update, binding)]
+            for number, value in self._writes[key]:
+                if number in updates:
+                    raise LangError(f"{action.name} may write {update.field.name}{list(self.places[number][1])} twice")
+                updates[number] = value
         return {number: expr for number, expr in updates.items() if expr is not self.variables[number]}
 
+    def _list_writes(self, update: Update, binding: dict[str, int]) -> Iterator[tuple[int, Expr]]:
+        """Yield each place that an update may hit, with its new value."""
+        for free in list_bindings(update.free):
+            value, *index = (self.ground(part, binding | free) for part in (update.value, *update.index))
+            for target in update.field.indices:
+                hit = all_of(map(operator.eq, index, target))
+                if hit is not FALSE:
+                    number = self._numbers[update.field.name, target]
+                    yield number, ite(hit, value, self.variables[number])
+
     def ground(self, expr: Expr, env: Mapping[str, int]) -> Expr:
-        key = (expr.id, *(env[param.args[0]] for param in free_params(expr)))
+        key = (expr.id, *[env[param.args[0]] for param in free_params(expr)])
         if key not in self._memo:
             self._memo[key] = self._ground(expr, env)
         return self._memo[key]

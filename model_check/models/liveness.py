@@ -24,6 +24,7 @@ from model_check.explore.fair_cycles import Fairness
 from model_check.language.expr import TRUE, Expr
 from model_check.language.ground import GroundModel
 from model_check.language.state_encoding import Instance
+from model_check.models import MODELLED_TABLES
 from model_check.models.configs import ModelConfig
 from model_check.models.fields import RELEASE_MODES, Cluster
 
@@ -102,7 +103,7 @@ def _round_fairness(n: int, _: object, tables: Mapping[str, Table]) -> Iterator[
 
 
 def _decision_fairness(m: int, ground: GroundModel, tables: Mapping[str, Table]) -> Iterator[Fairness]:
-    rows = {row.id: row for table in tables.values() for row in table.rows}
+    rows = {row.id: row for name in MODELLED_TABLES for row in tables[name].rows}
     for name in dict.fromkeys(step.action.name for step in ground.instances if _is_named("crm", {"m": m}, step)):
         row, *planned = (rows[word] for word in name.split() if word in rows)
         if not UNMODELLED_FACTS.isdisjoint(row.guard.facts()) and not any(map(_needs_choice, planned)):

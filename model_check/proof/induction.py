@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import cache, cached_property
 from multiprocessing import Pipe, get_context
@@ -63,6 +63,8 @@ class Obligation:
     """Why there is no result, if it is neither proved nor refuted."""
     counterexample: Counterexample | None = None
     is_cached: bool = False
+    unused_guards: tuple[int, ...] = field(default=(), compare=False)
+    """The positions of those conjuncts of the step's guard that the proof has not needed."""
 
     @property
     def claim(self) -> str:
@@ -132,7 +134,9 @@ class Prover:
         action, goal = self.steps[number], self.goals[invariant]
         assumed = tuple(self.invariants) if action else ()
         begin, verdict, reason, counterexample = perf_counter(), ProofVerdict.PROVED, "", None
-        used = self.sufficient_invariants(number, invariant)
+        core = self._find_sufficient_core(number, invariant)
+        used = core and tuple(sorted(core.invariants))
+        unused = tuple(at for at, part in enumerate(split_guards(action)) if core and part.id not in core.guards)
         if used is None and (counterexample := self._find_counterexample(action, goal, assumed)):
             verdict = ProofVerdict.REFUTED
         elif used is None:
@@ -145,13 +149,21 @@ class Prover:
                 verdict, reason = ProofVerdict.UNKNOWN, f"Z3 gave up: {why}"
         name, row = (action.name, action.row) if action else ("", "")
         seconds = perf_counter() - begin
-        return Obligation(number, name, row, invariant, verdict, seconds, used or (), reason, counterexample)
+        return Obligation(
+            number, name, row, invariant, verdict, seconds, used or (), reason, counterexample, unused_guards=unused
+        )
 
     def sufficient_invariants(
         self, number: int, invariant: str, assumed: Collection[str] | None = None
     ) -> tuple[str, ...] | None:
         """Return invariants from which the obligation follows, out of all or of ``assumed``. Return None if it is not
         proved within a limit of work.
+        """
+        core = self._find_sufficient_core(number, invariant, assumed)
+        return core and tuple(sorted(core.invariants))
+
+    def _find_sufficient_core(self, number: int, invariant: str, assumed: Collection[str] | None = None) -> Core | None:
+        """Return the invariants and guards from which the obligation follows.
 
         Steps often differ only in guards and updates that do not matter to an invariant. So four fifths of the
         obligations follow from the proof of another one.
@@ -163,7 +175,7 @@ class Prover:
         core = next((core for core in cores if core.guards <= guards and core.invariants.issubset(known)), None)
         if core is None and (core := self._find_core(action, invariant, known)):
             cores.append(core)
-        return core and tuple(sorted(core.invariants))
+        return core
 
     def _identify_claim(self, action: Action | None, goal: Expr) -> tuple[object, ...]:
         """Return a value that is equal for steps with the same parameters, after which the goal is the same formula."""

@@ -20,23 +20,31 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from functools import cache
+from itertools import filterfalse
 from typing import TypeAlias
 
 import z3
 
 from hacore.core.protocol.table import Action, And, Fact, Guard, Not, Or, Row, Table
+from model_check.cache import digest
 
 FactOrAction: TypeAlias = Fact | Action
 
 
-def lint(tables: Collection[Table], declared: Collection[FactOrAction] = ()) -> list[str]:
+def lint(
+    tables: Collection[Table], declared: Collection[FactOrAction] = (), clean: set[str] | None = None
+) -> list[str]:
     """Return a line for each finding: table by table in the order of the rows, then those about the ``declared`` facts
-    and actions. It names the table, the row, state, fact or action, the kind of the finding, and the reason."""
-    findings = [f"{table.name}: {finding}" for table in tables for finding in _lint_table(table)]
+    and actions. It names the table, the row, state, fact or action, the kind of the finding, and the reason.
+
+    ``clean`` has the hashes of states whose rows are known to have no finding, and gets those of further ones.
+    """
+    clean = set() if clean is None else clean
+    findings = [f"{table.name}: {finding}" for table in tables for finding in _lint_table(table, clean)]
     rows = [row for table in tables for row in table.rows]
     used: list[FactOrAction] = [fact for row in rows for fact in (*row.guard.facts(), *row.given)]
     used += (action for row in rows for action in row.do)
-    unused = (name for name in dict.fromkeys(declared) if name not in used)
+    unused = filterfalse(set(used).__contains__, dict.fromkeys(declared))
     findings += (
         f"tables: {name}: unused: no row of any table uses this {type(name).__name__.lower()}" for name in unused
     )
@@ -46,9 +54,12 @@ def lint(tables: Collection[Table], declared: Collection[FactOrAction] = ()) -> 
 # ------------------------------------------------------------------------------------------------------ the rows
 
 
-def shadowed_rows(table: Table) -> Iterator[tuple[Row, tuple[str, ...]]]:
-    """Return the rows that never fire, each with the ids of rows above that together cover all its cases."""
-    for rows in table.by_state.values():
+def shadowed_rows(table: Table, without: Collection[str] = ()) -> Iterator[tuple[Row, tuple[str, ...]]]:
+    """Return the rows that never fire, each with the ids of rows above that together cover all its cases.
+
+    The states in ``without`` are left out.
+    """
+    for rows in _list_rows_by_state(table, without):
         solver = _make_solver(table)
         for row in rows:
             solver.push()
@@ -59,14 +70,14 @@ def shadowed_rows(table: Table) -> Iterator[tuple[Row, tuple[str, ...]]]:
             solver.assert_and_track(z3.Not(guard_to_z3(row.guard)), row.id)
 
 
-def redundant_facts(table: Table) -> Iterator[tuple[Row, Fact, bool]]:
+def redundant_facts(table: Table, without: Collection[str] = ()) -> Iterator[tuple[Row, Fact, bool]]:
     """Return facts in guards that could be replaced by a constant: the row would fire in exactly the same cases.
 
     If one constant would do, this is no mistake: a named guard reads better complete than without the parts that the
     rows above have already decided. But a mutant with that constant is equivalent to the row. If both constants would
     do, the fact is redundant.
     """
-    for rows in table.by_state.values():
+    for rows in _list_rows_by_state(table, without):
         solver = _make_solver(table)
         for row in rows:
             guard = guard_to_z3(row.guard)
@@ -76,6 +87,10 @@ def redundant_facts(table: Table) -> Iterator[tuple[Row, Fact, bool]]:
                     if solver.check(guard != replaced) == z3.unsat:
                         yield row, fact, value
             solver.add(z3.Not(guard))
+
+
+def _list_rows_by_state(table: Table, without: Collection[str]) -> list[tuple[Row, ...]]:
+    return [rows for state, rows in table.by_state.items() if state not in without]
 
 
 def reachable_states(table: Table, dead: Iterable[Row]) -> set[str]:
@@ -125,21 +140,27 @@ def _make_solver(table: Table) -> z3.Solver:
 # -------------------------------------------------------------------------------------------------- the sentences
 
 
-def _lint_table(table: Table) -> Iterator[str]:
-    if _make_solver(table).check() == z3.unsat:
+def _lint_table(table: Table, clean: set[str]) -> Iterator[str]:
+    assumptions = [*map(str, table.assumptions)]
+    keys = {state: digest(assumptions, [str(row.guard) for row in rows]) for state, rows in table.by_state.items()}
+    known = {state for state, key in keys.items() if key in clean}
+    if known != keys.keys() and _make_solver(table).check() == z3.unsat:
         yield f"{table.name}: contradiction: these cannot hold together: {', '.join(map(str, table.assumptions))}"
         return
     dead = []
-    for row, above in shadowed_rows(table):
+    for row, above in shadowed_rows(table, known):
         dead.append(row)
         if above:
             yield f"{row.id}: shadowed: whenever '{row.guard}' holds, a row above fires: {', '.join(above)}"
         else:
             yield f"{row.id}: shadowed: its guard '{row.guard}' can never hold"
-    for (row, fact), constants in Counter((row, fact) for row, fact, _ in redundant_facts(table)).items():
+    faulty = {row.state for row in dead}
+    for (row, fact), constants in Counter((row, fact) for row, fact, _ in redundant_facts(table, known)).items():
         if constants > 1 and row not in dead:
+            faulty.add(row.state)
             reason = f"the value of {fact} makes no difference to '{row.guard}' in the cases that the rows above leave"
             yield f"{row.id}: redundant fact: {reason}"
+    clean.update(key for state, key in keys.items() if state not in faulty)
     yield from _lint_states(table, reachable_states(table, dead))
 
 

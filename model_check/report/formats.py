@@ -71,6 +71,14 @@ def format_summary(checks: Sequence[Check], tables: Mapping[str, Table] = TABLES
     return "".join(f"{line}\n" for line in lines)
 
 
+def describe_unchecked_row(row: str) -> str:
+    """Return the notice about a changed row that changes nothing that is explored or proved."""
+    return (
+        f"The change of {row} is not checked: it changes no obligation and no model. "
+        "Test it with `hacore sim faults --tables FILE`."
+    )
+
+
 def describe_early_end(check: Check) -> str:
     """Return why no further checks follow this one, as the end of the summary line; "" if they do."""
     if check.verdict is Verdict.SAFETY or (check.verdict and check.violations):
@@ -165,7 +173,7 @@ def _format_step(step: Step, bar: str, width: int) -> Iterator[str]:
 # ------------------------------------------------------------------------------------------------------------ JSON
 
 
-def as_json(checks: Sequence[Check], metadata: Metadata) -> dict[str, object]:
+def as_json(checks: Sequence[Check], metadata: Metadata, unchecked_rows: Sequence[str] = ()) -> dict[str, object]:
     """Return all results as data for ``json``."""
     verdict = worst_verdict(checks)
     return {
@@ -175,6 +183,7 @@ def as_json(checks: Sequence[Check], metadata: Metadata) -> dict[str, object]:
         "seconds": sum(check.seconds for check in checks),
         "about": metadata,
         "checks": [asdict(check) | {"verdict": check.verdict.name.lower()} for check in checks],
+        "unchecked_rows": list(unchecked_rows),
     }
 
 
@@ -183,14 +192,19 @@ def as_json(checks: Sequence[Check], metadata: Metadata) -> dict[str, object]:
 _INVALID_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 
-def as_junit(checks: Sequence[Check]) -> str:
-    """Write JUnit XML: one test suite per group, one test case per check."""
-    root = Element("testsuites", {"name": "hacore protocol check", **_counts(checks)})
+def as_junit(checks: Sequence[Check], unchecked_rows: Sequence[str] = ()) -> str:
+    """Write JUnit XML: one test suite per group, one test case per check, and a skipped one per unchecked row."""
+    root = Element("testsuites", {"name": "hacore protocol check", **_counts(checks, len(unchecked_rows))})
     for group in dict.fromkeys(check.group for check in checks):
         members = [check for check in checks if check.group == group]
         suite = SubElement(root, "testsuite", {"name": clean_xml(group), **_counts(members)})
         for check in members:
             _add_test_case(suite, check)
+    if unchecked_rows:
+        suite = SubElement(root, "testsuite", {"name": "unchecked rows", **_counts((), len(unchecked_rows))})
+        for row in map(clean_xml, unchecked_rows):
+            case = SubElement(suite, "testcase", classname="unchecked rows", name=row, time="0.000")
+            SubElement(case, "skipped", message=describe_unchecked_row(row))
     indent(root)
     return f'<?xml version="1.0" encoding="UTF-8"?>\n{tostring(root, "unicode")}\n'
 
@@ -210,13 +224,13 @@ def headline(check: Check) -> str:
     return lines[0]
 
 
-def _counts(checks: Sequence[Check]) -> dict[str, str]:
+def _counts(checks: Sequence[Check], skipped: int = 0) -> dict[str, str]:
     verdicts = [check.verdict for check in checks]
     return {
-        "tests": str(len(checks)),
+        "tests": str(len(checks) + skipped),
         "failures": str(sum(verdict not in (Verdict.PASSED, Verdict.BROKEN) for verdict in verdicts)),
         "errors": str(verdicts.count(Verdict.BROKEN)),
-        "skipped": "0",
+        "skipped": str(skipped),
         "time": f"{sum(check.seconds for check in checks):.3f}",
     }
 

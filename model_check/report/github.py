@@ -12,7 +12,7 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
 from model_check.models.interlock import INTERLOCK_TABLES
 from model_check.report.changed_rows import find_effective_changes, find_row_line
-from model_check.report.formats import VERDICT_KINDS, format_problem
+from model_check.report.formats import VERDICT_KINDS, describe_unchecked_row, format_problem
 from model_check.report.outcome import Check, Verdict
 
 ROW_ID_PATTERN = r"\w+(?:\.\w+)+"
@@ -29,6 +29,15 @@ def as_github(checks: Iterable[Check], variants: Mapping[Path, Mapping[str, Tabl
         if check.verdict:
             places = _find_changed_places(check, changed) if changed else _find_own_places(check)[:1]
             commands += [_annotate(check, place) for place in places or [""]]
+    return commands
+
+
+def annotate_unchecked_rows(rows: Iterable[str], path: Path) -> list[str]:
+    """Return a warning for each of these rows of the variant in a file."""
+    commands = []
+    for row in rows:
+        place = _format_place(_get_workspace_path(path), find_row_line(path, row) or 1)
+        commands.append(f"::warning title=unchecked row{place}::{_escape(describe_unchecked_row(row))}")
     return commands
 
 

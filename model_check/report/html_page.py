@@ -21,6 +21,7 @@ def as_html(
     metadata: formats.Metadata,
     tables: Mapping[str, Table] = TABLES,
     old: Mapping[str, Table] | None = None,
+    unchecked_rows: Sequence[str] = (),
 ) -> str:
     """Return the page. ``old``: in a rolling upgrade."""
     rows = {row for check in checks for row, count in check.fired.items() if count}
@@ -28,6 +29,7 @@ def as_html(
         formats=formats,
         draw=partial(draw_counterexample, tables=tables, old=old),
         checks=checks,
+        unchecked_rows=unchecked_rows,
         failed=[check for check in checks if check.verdict],
         verdict=worst_verdict(checks),
         metadata=metadata,

@@ -88,6 +88,8 @@ class Check:
     """For each reachability property that the configuration must show: whether some state satisfied it."""
     is_cached: bool = False
     """Whether this is the result of an earlier run with the same inputs. ``seconds`` is the time of that run."""
+    model_digest: str = ""
+    """A hash of the model that was explored or proved, if the check has one."""
 
     def judge(self, verdict: Verdict, problem: str, violation: Violation | None = None) -> Check:
         """Return the check with this verdict if there is a problem, and otherwise as it is."""

@@ -84,7 +84,6 @@ def summarize(exploration: Exploration) -> dict[str, object]:
 def check(model: Model, compiler: str, word: int, deadlock: bool) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("model_check.language.state_encoding.WORD_BITS", word)
-        patch.setattr("model_check.explore.c_source.MAX_INSTANCES", 2)
         patch.setenv("CC", compiler)
         ground = GroundModel(model)
         sometimes = [~truth for truth in ground.invariants.values()]

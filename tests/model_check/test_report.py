@@ -168,7 +168,7 @@ def test_passed_check_has_no_problem() -> None:
 
 def test_report_survives_json() -> None:
     written = json.loads(json.dumps(as_json(ALL, {"this run": {"level": "quick"}})))
-    assert list(written) == ["schema", "verdict", "exit", "seconds", "about", "checks"]
+    assert list(written) == ["schema", "verdict", "exit", "seconds", "about", "checks", "unchecked_rows"]
     assert (written["schema"], written["verdict"], written["exit"]) == (2, "safety", 12)
     assert written["about"] == {"this run": {"level": "quick"}}
 
@@ -203,6 +203,7 @@ def test_json_format_is_stable() -> None:
             "fired": {"t.r": 3},
             "reached": {},
             "is_cached": False,
+            "model_digest": "",
         }
     ]
 

@@ -21,7 +21,8 @@ STATE_FIELDS = {"service": "state", "node": "node_state", "lock": "lock_state"}
 
 def view_as_own_states(model: Model, tables: Mapping[str, Table]) -> Context:
     """Return the model's state, with each new state replaced by the one that it is like."""
-    return model.state({STATE_FIELDS.get(name, name): find_like_states(table) for name, table in tables.items()})
+    names = {STATE_FIELDS.get(name, name): name for name in tables}
+    return model.state({field: find_like_states(tables[names[field]]) for field in model.fields if field in names})
 
 
 @cache
@@ -55,9 +56,11 @@ def _find_origin(table: Table, row: Row, target: str) -> str:
 @cache
 def list_needed_facts(table: Table, row: Row) -> frozenset[Fact]:
     """Return the facts without which the row cannot fire."""
-    rows = table.by_state[row.state]
+    return frozenset(fact for fact in table.facts_of(row.state) if is_fact_needed(table, row, fact))
 
-    def is_needed(fact: Fact) -> bool:
-        return enabling_conditions(rows, lambda other: other != fact and UNKNOWN)[row.id] is FALSE
 
-    return frozenset(filter(is_needed, table.facts_of(row.state)))
+def is_fact_needed(table: Table, row: Row, fact: Fact) -> bool:
+    """Return whether the row cannot fire without the fact."""
+    if fact not in table.facts_of(row.state):
+        return False
+    return enabling_conditions(table.by_state[row.state], lambda other: other != fact and UNKNOWN)[row.id] is FALSE

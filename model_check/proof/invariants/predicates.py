@@ -13,7 +13,7 @@ from model_check.models.cached_writes import has_late_write
 from model_check.models.fields import RELEASE_MODES, STARTING_JOBS, Cluster
 from model_check.models.lrm import JOB_KIND_BY_STATE
 from model_check.models.properties import arriving, is_such_job
-from model_check.proof.invariants.new_states import find_like_states, list_needed_facts
+from model_check.proof.invariants.new_states import find_like_states, is_fact_needed
 
 HOLDING_STATES = tuple(
     state.name
@@ -64,7 +64,7 @@ def list_rows(c: Cluster, is_chosen: RowTest, needs: Fact | None = None) -> list
     ids = []
     for row in table.rows:
         seen = replace(row, state=like.get(row.state, row.state), target=like.get(row.target, row.target))
-        if is_chosen(seen) and (needs is None or needs in list_needed_facts(table, row)):
+        if is_chosen(seen) and (needs is None or is_fact_needed(table, row, needs)):
             ids.append(row.id)
     return ids
 
