@@ -143,12 +143,7 @@ _GATE = (
     Modelled(
         "The gate's model has the due job and these obstacles.",
         """JOB_DUE JOB_RUNNING COPY_STOPPING STOP_PAUSE FOR_SHUTDOWN MAY_START UNANSWERED AWAITS_SEARCH AWAITS_EARLIER
-        AWAITS_CHECKS CHECKS_FAILING CRASH_PAUSE RETRY_PAUSE CHECK_DUE WITHHOLD_START""",
-    ),
-    Safeguard(
-        "Facts and actions",
-        "In the cluster's model, a live move begins only when the LRM of its target guards that node.",
-        hazards="AWAITS_TARGET",
+        AWAITS_CHECKS AWAITS_TARGET CHECKS_FAILING CRASH_PAUSE RETRY_PAUSE CHECK_DUE WITHHOLD_START""",
     ),
     Safeguard(
         "Facts and actions",
@@ -293,13 +288,8 @@ _PART = (
 _COPY = (
     Modelled(
         "The model of a second copy has the service's place, the LRM's reads, and its workers.",
-        "DOCUMENTS_FRESH MANAGED BELONGS_HERE HAS_WORKER COPY_STOPPED COPY_STUCK BLOCK_WORKERS ALLOW_WORKERS",
-    ),
-    Safeguard(
-        "Other starters",
-        "The model shows that only copies are stopped, but not that each copy is.",
-        hazards="COPY_RUNS",
-        actions="STOP_COPY",
+        """COPY_RUNS DOCUMENTS_FRESH MANAGED BELONGS_HERE HAS_WORKER COPY_STOPPED COPY_STUCK STOP_COPY BLOCK_WORKERS
+        ALLOW_WORKERS""",
     ),
     Irrelevant("It only informs operators.", "REPORT_COPY"),
 )

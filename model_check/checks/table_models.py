@@ -95,7 +95,7 @@ PART_MODEL = SeparateModel(
 COPY_MODEL = SeparateModel(
     "second copy",
     lambda tables: second_copy.build_copy_model(tables["copy"]),
-    "The stop of a second copy spares a service that belongs on the node, or is being assigned to it",
+    "A second copy is stopped, but not a service that belongs on the node, or is being assigned to it",
     {},
 )
 REPLICA_MODEL = SeparateModel(
@@ -146,9 +146,9 @@ WORKER_MODEL = SeparateModel(
     "A worker keeps to its job, respects locks and local data, and stops what a failure has left of a service",
     {},
 )
-PREMISE_MODELS = (POWER_MODEL, FENCING_MODEL, TURN_MODEL, WORKER_MODEL, PART_MODEL)
+PREMISE_MODELS = (POWER_MODEL, FENCING_MODEL, TURN_MODEL, WORKER_MODEL, PART_MODEL, GATE_MODEL, COPY_MODEL)
 """They show that rows uphold assumptions of the proof. So each run that proves the tables explores them, too."""
-TABLE_MODELS = (*PREMISE_MODELS, WATCHDOG_MODEL, GATE_MODEL, COPY_MODEL, REPLICA_MODEL, TAKEOVER_MODEL, OUTLET_MODEL)
+TABLE_MODELS = (*PREMISE_MODELS, WATCHDOG_MODEL, REPLICA_MODEL, TAKEOVER_MODEL, OUTLET_MODEL)
 
 _PMXCFS_SIZE: dict[str, Figure] = {"clients": pmxcfs.CLIENT.size, "writes": pmxcfs.HEAD.size - 1}
 PMXCFS_MODEL = SeparateModel(

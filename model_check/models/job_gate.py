@@ -6,7 +6,7 @@ that assumption, and that no kind of start gets past an obstacle. The lengths of
 
 from __future__ import annotations
 
-from hacore.core.protocol.properties import NO_EARLY_START, ONE_JOB_PER_SERVICE
+from hacore.core.protocol.properties import NO_EARLY_MOVE, NO_EARLY_START, ONE_JOB_PER_SERVICE
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import gate_table as protocol
 from model_check.language.expr import FALSE, TRUE, Expr, any_of
@@ -14,7 +14,8 @@ from model_check.language.model import ActionBody, Context, Model, choice, flag
 from model_check.models.rows import UNKNOWN, TableSemantics, assign, build_table_model, unknown_if
 from model_check.models.second_copy import SERVICE
 
-JOBS = ("none", "start", "repair", "upkeep", "stop", "shutdown")
+JOBS = ("none", "start", "repair", "upkeep", "stop", "early_move", "shutdown")
+"""A stop stands for any move, too, except for a live move whose target is not guarded yet."""
 START_OBSTACLES = (protocol.CHECKS_FAILING, protocol.CRASH_PAUSE, protocol.RETRY_PAUSE, protocol.STOP_PAUSE)
 REQUEST_OBSTACLES = (protocol.AWAITS_SEARCH, protocol.AWAITS_EARLIER, protocol.AWAITS_CHECKS)
 FLAGS = {
@@ -42,6 +43,7 @@ def build_gate_model(table: Table = protocol.GATE) -> Model:
     model.invariants = {
         ONE_JOB_PER_SERVICE.name: ~(c.passed & (c.job_running | c.copy_stopping)),
         NO_EARLY_START.name: ~(c.passed & _may_start(c) & has_obstacle & ~c.withheld),
+        NO_EARLY_MOVE.name: ~(c.passed & (c.due_job == "early_move")),
     }
     return model
 
@@ -65,13 +67,13 @@ def _build_semantics(c: Context) -> TableSemantics:
             protocol.JOB_DUE: c.due_job != "none",
             protocol.FOR_SHUTDOWN: c.due_job == "shutdown",
             protocol.MAY_START: _may_start(c),
-            protocol.UNANSWERED: c.due_job.isin("start", "stop"),
+            protocol.UNANSWERED: c.due_job.isin("start", "stop", "early_move"),
             protocol.CHECK_DUE: unknown_if(_may_start(c)),
             protocol.AWAITS_OWNER: UNKNOWN,
             protocol.LOCK_PAUSE: UNKNOWN,
             protocol.FAILED_THIS_ROUND: UNKNOWN,
-            protocol.AWAITS_DEPENDENTS: unknown_if(c.due_job == "stop"),
-            protocol.AWAITS_TARGET: unknown_if(c.due_job == "stop"),
+            protocol.AWAITS_DEPENDENTS: unknown_if(c.due_job.isin("stop", "early_move")),
+            protocol.AWAITS_TARGET: c.due_job == "early_move",
         },
         effects={protocol.WITHHOLD_START: assign("withheld", TRUE)},
         call_conditions=(TRUE, FALSE),

@@ -7,10 +7,10 @@ changes between its last read and the stop: an operator's start, or an arrival, 
 
 from __future__ import annotations
 
-from hacore.core.protocol.properties import ONLY_COPIES_STOPPED, STOP_EXCLUDES_WORKERS
+from hacore.core.protocol.properties import COPY_IS_STOPPED, ONLY_COPIES_STOPPED, STOP_EXCLUDES_WORKERS
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import copy_table as protocol
-from model_check.language.expr import FALSE, TRUE, Domain, Enum, Expr
+from model_check.language.expr import FALSE, TRUE, Count, Domain, Enum, Expr, ite
 from model_check.language.model import Context, Model, choice, flag, variable
 from model_check.models.rows import TableSemantics, assign, build_table_model
 
@@ -33,12 +33,15 @@ FIELDS = (
 def build_copy_model(table: Table = protocol.COPY) -> Model:
     """Build the model, with its properties as invariants."""
     state = choice("copy", table.by_state, "The state in the table.", SERVICE)
-    model = build_table_model("second copy", (*FIELDS, state), table, _build_semantics)
+    most_steps = len(table.by_state)  # then a state has repeated
+    steps = variable("idle_steps", Count(most_steps + 1), "History: the steps in a row with a copy, but no stop.")
+    model = build_table_model("second copy", (*FIELDS, state, steps), table, _build_semantics)
     _add_environment(model)
     c = model.state()
     model.invariants = {
         ONLY_COPIES_STOPPED.name: ~c.wrong_stop,
         STOP_EXCLUDES_WORKERS.name: ~((c.stop == "running") & c.has_worker),
+        COPY_IS_STOPPED.name: ~(c.idle_steps > most_steps),
     }
     return model
 
@@ -50,6 +53,8 @@ def _build_semantics(c: Context) -> TableSemantics:
 
     def end_round(c: Context, target: str, s: Expr) -> str:
         c.fresh = False
+        is_known_copy = c.runs & c.fresh & (c.read_place == "elsewhere") & ~c.has_worker
+        c.idle_steps = ite(is_known_copy & (c.stop != "running"), c.idle_steps.next(), 0)
         c.was_misplaced = (c.copy[s] == "found") & c.was_misplaced | (c.place == "elsewhere")
         return target
 
@@ -93,11 +98,13 @@ def _add_environment(model: Model) -> None:
     def stop_succeeds(c: Context) -> None:
         c.when(c.stop == "running")
         c.stop, c.runs = "success", False
+        c.idle_steps = 0
 
     @model.event
     def stop_fails(c: Context) -> None:
         c.when(c.stop == "running")
         c.stop = "stuck"
+        c.idle_steps = 0
 
     model.add_action("world.service_is_assigned", assign("place", "here"))
     model.add_action("world.service_is_unmanaged", assign("place", "unmanaged"))

@@ -48,6 +48,7 @@ FIELDS = (
     flag("stop_done", protocol.STOP_DONE.sentence),
     flag("move_done", protocol.MOVE_DONE.sentence),
     flag("has_failed", "History: a stop, a flush or a move of this job has failed."),
+    flag("must_unlock", "History: the job has begun with a lock that it may end, and has not tried that yet."),
     flag("acts_on_remains", f"An action has violated {properties.NO_START_ON_REMAINS.name}."),
     flag("breaks_lock", f"An action has violated {properties.LOCKS_ARE_RESPECTED.name}."),
     flag("exceeds_job", f"An action has violated {properties.ONLY_ALLOWED_ACTIONS.name}."),
@@ -81,8 +82,8 @@ def build_job_model(table: Table = protocol.WORKER) -> Model:
     has_ended = _has_ended(c, table)
     model.invariants = {
         properties.NO_START_ON_REMAINS.name: ~c.acts_on_remains,
-        properties.TRUE_OUTCOME.name: _is_outcome_true(c),
         properties.BROKEN_IS_STOPPED.name: implies(has_ended & _has_remains(c), _may_leave_remains(c)),
+        properties.TRUE_OUTCOME.name: _is_outcome_true(c),
         properties.LOCKS_ARE_RESPECTED.name: ~c.breaks_lock & implies(has_ended & _must_wait(c), _may_end_if_locked(c)),
         properties.ONLY_ALLOWED_ACTIONS.name: ~c.exceeds_job,
     }
@@ -123,13 +124,25 @@ def _must_wait(c: Context) -> Expr:
     return (c.outside_lock == "in_use") | ((c.outside_lock == "stale") & ~c.urgent)
 
 
+def _may_abort(c: Context) -> Expr:
+    return c.urgent & (c.outside_lock == "in_use")
+
+
+def _may_remove_lock(c: Context) -> Expr:
+    return c.recovered & (c.outside_lock == "stale")
+
+
 def _is_outcome_true(c: Context) -> Expr:
     has_left = (c.condition == "absent") & ~c.local_data & ~_is_pinned(c)
     is_as_requested = _has_nothing_to_do(c) | ite(c.job.isin(*STARTS), c.condition == "healthy", has_left)
-    may_still_run = c.job.isin(*STARTS) & (c.condition != "absent")
+    is_down = c.job.isin(*STARTS) & (c.condition == "absent")
     lies = {
         "success": ~is_as_requested | _is_misplaced(c),
-        **dict.fromkeys(("down", "retry", "failed"), may_still_run),
+        "down": ~is_down,
+        "retry": ~is_down,
+        "failed": ~is_down & ~(c.job.isin(*MOVES) & c.has_failed),
+        "stuck": ~c.has_failed & (c.job != "migrate"),  # a live move may be declined
+        "unknown": ~c.has_failed,
     }
     return ~_is_outcome_one_of(c, lies)
 
@@ -137,7 +150,7 @@ def _is_outcome_true(c: Context) -> Expr:
 def _may_leave_remains(c: Context) -> Expr:
     reasons = {
         "success": _has_nothing_to_do(c),
-        "busy": c.outside_lock != "none",
+        "busy": _must_wait(c) | ((c.outside_lock == "stale") & c.job.isin(*STARTS)),
         "wrong_node": _is_misplaced(c),
         "ignored": _is_pinned(c) | (c.job == "balance"),
         "held": c.withheld & ~c.member_failed & ~c.has_failed,
@@ -149,7 +162,7 @@ def _may_leave_remains(c: Context) -> Expr:
 def _may_end_if_locked(c: Context) -> Expr:
     """The operation may stop and start the service, so the master must not conclude anything from its condition."""
     reasons = {
-        "busy": TRUE,
+        "busy": ~c.must_unlock,
         "wrong_node": TRUE,
         "success": c.job.isin(*IDLE_JOBS, *STARTS),
         "unknown": c.has_failed,
@@ -195,7 +208,8 @@ def _list_facts(c: Context) -> dict[Fact, Truth]:
 def _list_permissions(c: Context) -> dict[Action, Expr]:
     """Return when the job allows each action that changes the service."""
     is_start, is_leaving = c.job.isin(*STARTS), c.job.isin(*MOVES) & ~_is_pinned(c)
-    may_stop = is_start | is_leaving | (c.job == "stop")
+    must_stay = (c.job == "balance") & (c.condition != "absent")
+    may_stop = is_start | (is_leaving & ~must_stay) | (c.job == "stop")
     return {
         protocol.START_SERVICE: is_start & ~c.withheld,
         protocol.RESTART_MEMBERS: is_start & ~(c.withheld & (c.member_failed | c.known_down)),
@@ -276,19 +290,16 @@ def build_semantics(c: Context) -> TableSemantics:
         _answer("stop_done", False, c)
         c.condition = ite(c.condition == "absent", "hidden", c.condition)  # the writes that are left are remains, too
 
-    def abort_operation(c: Context) -> None:
-        c.breaks_lock = ~c.urgent | (c.outside_lock != "in_use")
-        c.exceeds_job = c.job.isin(*IDLE_JOBS) | _is_misplaced(c)
-
-    def remove_lock(c: Context) -> None:
-        c.breaks_lock = ~c.recovered | (c.outside_lock != "stale")
+    def unlock(is_allowed: Expr, c: Context) -> None:
+        c.must_unlock = False
+        c.breaks_lock = ~is_allowed
         c.exceeds_job = c.job.isin(*IDLE_JOBS) | _is_misplaced(c)
 
     effects: dict[Action, ActionBody | Outcomes] = {
         **{action: _judge_outcomes(action, outcomes) for action, outcomes in _list_changes().items()},
         protocol.FLUSH_WRITES: {"": partial(_answer, "stop_done", True), "(fails)": fail_to_flush},
-        protocol.ABORT_OPERATION: abort_operation,
-        protocol.REMOVE_LOCK: remove_lock,
+        protocol.ABORT_OPERATION: partial(unlock, _may_abort(c)),
+        protocol.REMOVE_LOCK: partial(unlock, _may_remove_lock(c)),
     }
     return TableSemantics("worker_state", "n", _list_facts(c), effects, call_conditions=(TRUE, FALSE))
 
@@ -313,6 +324,7 @@ def _add_job(model: Model, table: Table) -> None:
     def the_worker_begins(c: Context) -> None:
         c.when(c.worker_state[0] == "due")
         c.worker_state[0] = table.initial
+        c.must_unlock = _must_wait(c) & (_may_abort(c) | _may_remove_lock(c))
 
     @model.event
     def the_job_is_over(c: Context) -> None:

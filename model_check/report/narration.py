@@ -157,7 +157,8 @@ CONSEQUENCES = {
     properties.ONE_POWER_ON_PER_DAY.name: "A faulty machine returns and fails again and again.",
     properties.NO_START_ON_REMAINS.name: "The remains run next to the new instance, and both can write to its data.",
     properties.TRUE_OUTCOME.name: (
-        "The master takes a broken service for healthy, or starts it on another node while its remains still run."
+        "The master acts on a false answer. It can leave the service broken, fence its node without need, or start it "
+        "elsewhere while something of it is left."
     ),
     properties.BROKEN_IS_STOPPED.name: "The service stays broken, because no worker stops or restarts it.",
     properties.LOCKS_ARE_RESPECTED.name: "A backup is ruined, or starts the service again after it has left the node.",
@@ -165,6 +166,10 @@ CONSEQUENCES = {
     properties.ENDED_ONLY_IF_ALL_PARTS.name: "The master starts the service on another node, so that part runs twice.",
     properties.PARTS_KEEP_ORDER.name: "A part runs without one that it needs, such as a database without its disk.",
     properties.ONE_ACTION_PER_PART.name: "A stop can overtake a start, so a part that counts as ended can run.",
+    properties.NO_EARLY_MOVE.name: "If the target then hangs or is cut off, no watchdog ends the service there.",
+    properties.COPY_IS_STOPPED.name: "The service keeps running twice.",
+    properties.ONLY_COPIES_STOPPED.name: "The only instance of the service is stopped.",
+    properties.STOP_EXCLUDES_WORKERS.name: "The stop can end a service that a worker has just started.",
     properties.NO_DEADLOCK.name: "No daemon can take another step, so no service is started or recovered any more.",
 }
 """By property."""

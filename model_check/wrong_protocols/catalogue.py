@@ -585,6 +585,12 @@ NODE_TABLES = (
         change_row("gate.delayed.check", do=()),
     ),
     *row_changes(
+        table_models.GATE_MODEL,
+        "A live move begins although no watchdog guards its target.",
+        "NoEarlyMove",
+        remove_rows("gate.due.target"),
+    ),
+    *row_changes(
         table_models.PART_MODEL,
         "A part counts as ended although it may run.",
         "EndedOnlyIfAllParts",
@@ -625,6 +631,13 @@ NODE_TABLES = (
         remove_rows("copy.found.wait"),
         remove_rows("copy.found.unmanaged"),
         change_row("copy.found.belongs_here", guard=copy_table.HAS_WORKER),
+    ),
+    *row_changes(
+        table_models.COPY_MODEL,
+        "An LRM leaves a second copy running.",
+        "CopyIsStopped",
+        remove_rows("copy.searching.found"),
+        remove_rows("copy.stopping.stuck"),
     ),
     *row_changes(
         table_models.COPY_MODEL,

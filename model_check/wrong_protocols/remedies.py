@@ -129,6 +129,7 @@ JOBS = (
         "LocksAreRespected",
         remove_rows("worker.begin.abort"),
         remove_rows("worker.stopping.busy"),
+        change_row("worker.begin.unlock", do=()),
         change_row("worker.begin.unlock", guard=worker.MUST_WAIT & ~worker.OPERATION_RUNS),
     ),
     *row_changes(

@@ -13,7 +13,7 @@ from hacore.core.protocol.table import ALWAYS
 from hacore.core.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table, service_table
 from model_check.checks.safety import PROPERTY_SENTENCES, build_checked_model, explore_config
 from model_check.checks.table_loader import TableFileError, load_tables
-from model_check.checks.table_models import COPY_MODEL, TABLE_MODELS
+from model_check.checks.table_models import TABLE_MODELS
 from model_check.models.configs import DEFAULT_CONFIGS, LONG_CONFIGS, QUICK_CONFIGS
 from model_check.models.properties import list_formulas
 from model_check.proof.invariants import INVARIANTS
@@ -78,7 +78,7 @@ def test_every_property_that_tables_can_break_has_a_consequence() -> None:
     models = [build_checked_model(CONFIGS_BY_NAME["steady"], TABLES), *(it.build(TABLES) for it in TABLE_MODELS)]
     checked = {"NoDeadlock"}.union(*(model.invariants for model in models))
     assert checked <= PROPERTY_SENTENCES.keys()
-    assert checked - CONSEQUENCES.keys() == COPY_MODEL.build(TABLES).invariants.keys()
+    assert checked <= CONSEQUENCES.keys()
 
 
 @pytest.mark.thorough

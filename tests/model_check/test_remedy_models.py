@@ -93,7 +93,7 @@ HARMFUL = {
     "a cleanup that needs an approval": (
         WORKER_MODEL,
         change_row("worker.begin.clean_up", guard=worker.BROKEN & APPROVED),
-        "TrueOutcome",
+        "BrokenIsStopped",
     ),
 }
 

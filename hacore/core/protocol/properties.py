@@ -67,6 +67,9 @@ ONLY_COPIES_STOPPED = PropertyDeclaration(
     "OnlyCopiesStopped",
     "A service is stopped as a second copy only if it did not belong there when found.",
 )
+COPY_IS_STOPPED = PropertyDeclaration(
+    "CopyIsStopped", "While an LRM finds a second copy and can read the documents, it tries to stop that copy."
+)
 STOP_EXCLUDES_WORKERS = PropertyDeclaration(
     "StopExcludesWorkers", "While a second copy is being stopped, its node has no worker for that service."
 )
@@ -75,6 +78,9 @@ ONE_JOB_PER_SERVICE = PropertyDeclaration(
 )
 NO_EARLY_START = PropertyDeclaration(
     "NoEarlyStart", "No request, repair or upkeep may start a service while a pause or another obstacle holds for it."
+)
+NO_EARLY_MOVE = PropertyDeclaration(
+    "NoEarlyMove", "A live move begins only when the LRM of its target guards that node."
 )
 ENDED_ONLY_IF_ALL_PARTS = PropertyDeclaration(
     "EndedOnlyIfAllParts", "A service is reported as ended only if none of its parts runs, or is being started."
@@ -90,7 +96,7 @@ NO_START_ON_REMAINS = PropertyDeclaration(
 TRUE_OUTCOME = PropertyDeclaration(
     "TrueOutcome",
     "A worker reports a success only if the service and its data are as requested. It reports no end while a crash, "
-    "or a failed start, stop or move, may have left something.",
+    "or a failed start, stop or move, may have left something, and no failure of a stop that it has not tried.",
 )
 BROKEN_IS_STOPPED = PropertyDeclaration(
     "BrokenIsStopped",
@@ -99,7 +105,7 @@ BROKEN_IS_STOPPED = PropertyDeclaration(
 LOCKS_ARE_RESPECTED = PropertyDeclaration(
     "LocksAreRespected",
     "A worker neither changes a service that is locked outside hacore, nor reports its end. It aborts the operation "
-    "only for a shutdown, and removes only a lock that a fenced node has left.",
+    "for a shutdown, and removes a lock that a fenced node has left, but ends no other lock.",
 )
 ONLY_ALLOWED_ACTIONS = PropertyDeclaration(
     "OnlyAllowedActions",
