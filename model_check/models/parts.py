@@ -5,9 +5,9 @@ ended has ended. This model shows that the part table keeps the claim.
 
 Starts and stops take time, fail, and may outlast the request. A monitor may err or report a failure at any time, and
 may miss a part that was started or seen. The LRM may forget all states at any time, as a new process does. Assumed are
-only that a monitor finds a part that was started by hand until it was seen once, that a refused start has started
-nothing, that a stop which succeeds has ended its part, and that a new LRM leaves a part alone until the
-task that its predecessor has begun is over.
+only that no monitor misses a part that was started by hand until it was seen once, that a refused start has started
+nothing, that a stop which succeeds has ended its part, and that a new LRM leaves a part alone until the task
+that its predecessor has begun is over.
 """
 
 from __future__ import annotations
@@ -50,6 +50,7 @@ def build_part_model(table: Table = protocol.PART) -> Model:
     """Build the model, with its properties as invariants."""
     state = choice("part", table.by_state, "The state in the table.", PART)
     model = build_table_model("parts", (*FIELDS, state), table, build_semantics)
+    _add_monitors(model)
     _add_environment(model)
     c = model.state()
     is_reported_ended = _is_idle(c) & c.every(lambda p: _has_ended(c, p))
@@ -162,12 +163,23 @@ def build_semantics(c: Context) -> TableSemantics:
     )
 
 
-def _add_environment(model: Model) -> None:
+def _add_monitors(model: Model) -> None:
     def monitor_answers(answer: str, c: Context, p: Expr) -> None:
         is_possible = {"running": c.part_runs[p], "starting": c.part_runs[p], "absent": ~c.part_runs[p] | c.may_hide[p]}
         c.when(c.task[p] == "none", _is_idle(c), is_possible.get(answer, TRUE))
         c.event[p] = answer
 
+    def part_is_found(answer: str, c: Context, p: Expr) -> None:
+        c.when(c.request == "none", c.task[p] == "none", _is_idle(c))
+        c.part_runs[p], c.event[p] = True, answer
+
+    for answer in ("running", "starting", "absent", "broken", "unclear"):
+        model.add_action(f"world.monitor_{answer}", partial(monitor_answers, answer))
+    for answer in ("running", "starting", "broken", "unclear"):
+        model.add_action(f"world.found_{answer}", partial(part_is_found, answer))
+
+
+def _add_environment(model: Model) -> None:
     def task_ends(task: str, result: str, runs: bool | None, c: Context, p: Expr) -> None:
         c.when(c.task[p] == task, _is_idle(c))
         c.task[p] = "none"
@@ -196,16 +208,10 @@ def _add_environment(model: Model) -> None:
         c.when(_is_idle(c))
         c.request = request
 
-    def part_is_found(answer: str, c: Context, p: Expr) -> None:
-        c.when(c.request == "none", c.task[p] == "none", _is_idle(c))
-        c.part_runs[p], c.event[p] = True, answer
-
     def operator_deletes_record(c: Context, p: Expr) -> None:
         c.when(c.request == "none", ~c.part_runs[p], c.task[p] == "none", _is_idle(c))
         c.record[p], c.may_hide[p], c.event[p] = False, False, "absent"
 
-    for answer in ("running", "starting", "absent", "broken", "unclear"):
-        model.add_action(f"world.monitor_{answer}", partial(monitor_answers, answer))
     for task, result, runs in (
         ("start", "done", True),
         ("start", "failed", True),
@@ -217,8 +223,6 @@ def _add_environment(model: Model) -> None:
         model.add_action(f"world.{task}_{result}", partial(task_ends, task, result, runs))
     for request in REQUESTS:
         model.add_action(f"world.request_{request}", partial(worker_requests, request))
-    for answer in ("running", "starting"):
-        model.add_action(f"world.found_{answer}", partial(part_is_found, answer))
     model.event(operator_deletes_record)
     model.event(part_crashes)
     model.event(middle_becomes_address)

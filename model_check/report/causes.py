@@ -9,6 +9,7 @@ from hacore.core.protocol.table import Fact, Guard, Row
 from hacore.core.protocol.tables import lrm_table, node_table, service_table
 from model_check.language.expr import FALSE
 from model_check.language.state_encoding import Instance
+from model_check.models.configs import ModelConfig
 from model_check.models.rows import UNKNOWN, ThreeValued, evaluate_guard
 from model_check.report.outcome import Step
 
@@ -37,12 +38,14 @@ MAX_LIST_LENGTH = 80
 class Situation:
     """The state of a model during a run, and what has happened to its nodes.
 
-    ``has_defects``: whether a fault episode is a defect of a node that still reaches the store.
+    ``config``: that of the cluster's model; None for a separate model, whose fields have other meanings.
     """
 
-    def __init__(self, initial: Mapping[str, object], *, has_defects: bool) -> None:
+    def __init__(self, initial: Mapping[str, object], config: ModelConfig | None) -> None:
         self.values = {place: str(value) for place, value in initial.items()}
-        self.has_defects = has_defects
+        self.has_defects = config is not None and config.defects
+        """Whether a fault episode is a defect of a node that still reaches the store."""
+        self._is_cluster = config is not None
         self._outages: dict[str, str] = {}
 
     def advance(self, step: Step, instance: Instance) -> None:
@@ -56,11 +59,12 @@ class Situation:
 
     def find_cause(self, row: Row, binding: Mapping[str, int]) -> str:
         """Return a clause that says why the row has just fired; "" if its guard is easier to read in the table."""
-        if any(_requires(row.guard, fact, value) for fact, value in SUSPICIONS.items()):
+        if self._is_cluster and any(_requires(row.guard, fact, value) for fact, value in SUSPICIONS.items()):
             return self._explain_suspicion(self._find_node(binding))
         if not isinstance(row.guard, Fact):
             return ""
-        return self._choose_cause(row.guard, binding) or describe_fact(row.guard) or f"{row.guard} holds"
+        cause = self._choose_cause(row.guard, binding) if self._is_cluster else ""
+        return cause or describe_fact(row.guard) or f"{row.guard} holds"
 
     def _find_node(self, binding: Mapping[str, int]) -> str:
         if "n" in binding:

@@ -106,6 +106,7 @@ CALL_FAULTS = {
     "(half done)": "The attempt fails halfway.",
     "(fails)": "The attempt fails.",
     "(locked)": "A backup has just locked the service, so the attempt fails.",
+    "(ends all)": "No member is left running.",
     "(slow)": "Some members have yet to start.",
     "(hides remains)": "The attempt fails, and leaves something that a probe misses.",
 }
@@ -181,8 +182,8 @@ def narrate(
 ) -> Violation:
     """Add sentences, a legend and the consequence to a run from the initial state. ``old``: in a rolling upgrade."""
     instances = {instance.name: instance for instance in ground.instances}
-    has_defects = isinstance(ground.model, ClusterModel) and ground.model.config.defects
-    situation = Situation(ground.decode(ground.initial), has_defects=has_defects)
+    config = ground.model.config if isinstance(ground.model, ClusterModel) else None
+    situation = Situation(ground.decode(ground.initial), config)
     steps, actions = [], []
     for step in (*violation.steps, *violation.cycle):
         instance = instances.get(step.name) or instances[step.name.rpartition(", ")[0]]  # without its version

@@ -596,6 +596,7 @@ NODE_TABLES = (
         "EndedOnlyIfAllParts",
         change_row("part.running.absent", guard=part_table.SEEN_ABSENT),
         change_row("part.unknown.absent", guard=~part_table.RECORDED),
+        remove_rows("part.stopped.no_answer"),
         change_row("part.unknown.up", do=()),
         change_row("part.stopped.pending", do=()),
         change_row("part.stuck.pending", do=()),

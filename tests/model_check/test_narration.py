@@ -91,7 +91,7 @@ def test_suspicion_is_explained_by_what_has_happened_to_the_node(name: str, caus
 def test_crash_is_no_cause_once_the_node_has_booted() -> None:
     ground = GroundModel(build_checked_model(FAILOVER, TABLES))
     instances = {instance.name: instance for instance in ground.instances}
-    situation = Situation(ground.decode(ground.initial), has_defects=False)
+    situation = Situation(ground.decode(ground.initial), FAILOVER)
     causes = []
     for name in ("world.node_crashes(n=0)", "lrm.wait.needed(n=1)", "lrm.wait.needed(n=0)"):
         situation.advance(Step(1, name, instances[name].action.row, {}), instances[name])
@@ -100,7 +100,7 @@ def test_crash_is_no_cause_once_the_node_has_booted() -> None:
 
 
 def test_guard_that_does_not_need_the_suspicion_gets_no_such_cause() -> None:
-    situation, service = Situation({}, has_defects=False), TABLES["service"]
+    situation, service = Situation({}, FAILOVER), TABLES["service"]
     either = service.copy_row("service.started.lost", guard=service_table.NODE_LOST | service_table.WANT_STARTED)
     assert situation.find_cause(either, {"s": 0}) == ""
     assert situation.find_cause(service.by_id["service.freeze.thaw"], {"s": 0}) == ""
@@ -115,12 +115,12 @@ def test_guard_that_does_not_need_the_suspicion_gets_no_such_cause() -> None:
 )
 def test_fields_choose_among_the_causes_of_a_fact(values: dict[str, str], cause: str) -> None:
     row = next(row for row in TABLES["lrm"].rows if row.guard == lrm_table.FENCE_REQUESTED)
-    assert Situation(values, has_defects=False).find_cause(row, {"n": 1}) == cause
+    assert Situation(values, FAILOVER).find_cause(row, {"n": 1}) == cause
 
 
 def test_long_list_of_causes_is_not_recited() -> None:
     row = next(row for row in TABLES["crm"].rows if row.guard == crm_table.FENCE_LOCK_DUE)
-    assert Situation({}, has_defects=False).find_cause(row, {"m": 0}) == "FENCE_LOCK_DUE holds"
+    assert Situation({}, FAILOVER).find_cause(row, {"m": 0}) == "FENCE_LOCK_DUE holds"
     assert describe_fact(service_table.NODE_LOST) == ""
 
 

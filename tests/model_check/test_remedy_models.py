@@ -20,7 +20,7 @@ from model_check.pve_rows.substitution import insert_before
 from model_check.report.outcome import Verdict
 from model_check.wrong_protocols.remedies import REMEDIES
 from model_check.wrong_protocols.wrong_protocol import WrongProtocol
-from tests.model_check.changed_tables import add_waiting_state, change_row, replace_rows
+from tests.model_check.changed_tables import add_waiting_state, change_row, remove_rows, replace_rows
 from tests.model_check.passed_checks import assert_passed, assert_passed_with_every_row
 
 pytestmark = pytest.mark.thorough
@@ -105,6 +105,11 @@ def test_harmful_variant_is_refused_with_a_run(
     check = model.explore(tables)
     assert check.verdict is Verdict.SAFETY
     assert [violation.property for violation in check.violations] == [violated]
+
+
+def test_run_names_no_cause_from_the_model_of_the_cluster() -> None:
+    (violation,) = POWER_MODEL.explore(remove_rows("power.off.starter")).violations
+    assert violation.steps[-1].sentence == "The machine's power record enters state switched_on."
 
 
 HARMLESS = {
