@@ -279,9 +279,9 @@ _PART = (
         "The model of the parts has monitors, records, the worker's request, actions that take time, and the order.",
         """SEEN_ABSENT SEEN_BROKEN SEEN_STARTING SEEN_RUNNING NO_ANSWER RECORDED UNHEALTHY RUN_REQUESTED END_REQUESTED
         EARLIER_READY EARLIER_DOWN LATER_ENDED RESTORABLE STOPS_ONLY ACTION_DONE ACTION_FAILED START_REFUSED
-        RECORD_PART START_PART STOP_PART""",
+        TRIED RECORD_PART START_PART STOP_PART""",
     ),
-    Irrelevant("They decide only when a part is stopped or tried again.", "MONITOR_FAILING TRIED"),
+    Irrelevant("It decides only when a part is stopped.", "MONITOR_FAILING"),
     Irrelevant("It only informs operators.", "REPORT_FAILURE"),
 )
 

@@ -67,7 +67,7 @@ Assumed is that the disk takes the removal of a decision in the end. The takeove
 
 def check_rounds(tables: Mapping[str, Table]) -> Check:
     """Check the tables that have rounds. A violation has the rows that lead to the cycle, and those that repeat."""
-    with_rounds = [table for name, table in tables.items() if any(row.ends_round for row in TABLES[name].rows)]
+    with_rounds = [tables[name] for name, own in TABLES.items() if any(row.ends_round for row in own.rows)]
     check = Check("prove", "rounds", ROUNDS_END.sentence, figures={"tables": len(with_rounds)})
     for table in with_rounds:
         if row := _find_missing_end(table):

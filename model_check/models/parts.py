@@ -20,14 +20,16 @@ from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import part_table as protocol
 from model_check.language.expr import TRUE, Domain, Expr, any_of, implies, ite, some
 from model_check.language.model import Context, Model, choice, flag
-from model_check.models.rows import UNKNOWN, TableSemantics, build_table_model, unknown_if
+from model_check.models.rows import UNKNOWN, TableSemantics, ThreeValued, build_table_model, unknown_if
 
 PART = Domain("Part", 3, "q")
 
-REQUESTS = ("none", "run", "clear", "end")
+RUN_REQUESTS = ("run", "clear", "spent")
+"""A start or repair; a repair without starts; and one in which each part has failed already."""
+REQUESTS = ("none", *RUN_REQUESTS, "end")
 
 FIELDS = (
-    choice("request", REQUESTS, "The request on which the worker waits. To clear is to repair without starts."),
+    choice("request", REQUESTS, "The request on which the worker waits."),
     flag("part_runs", "Something of the part runs.", PART),
     flag("record", "The part has a start record.", PART),
     flag("may_hide", "The part was started or seen, so a monitor may miss it. No fact depends on this.", PART),
@@ -101,7 +103,7 @@ def _is_down(c: Context, p: Expr) -> Expr:
 
 
 def _must_wait_for_later(c: Context, p: Expr) -> Expr:
-    is_restored = c.restorable[p] & c.request.isin("run", "clear")
+    is_restored = c.restorable[p] & c.request.isin(*RUN_REQUESTS)
     return _any_later(p, partial(_may_run, c)) & ~is_restored
 
 
@@ -149,14 +151,14 @@ def build_semantics(c: Context) -> TableSemantics:
             protocol.ACTION_DONE: event("done"),
             protocol.ACTION_FAILED: event("failed"),
             protocol.START_REFUSED: event("refused"),
-            protocol.RUN_REQUESTED: c.request.isin("run", "clear"),
+            protocol.RUN_REQUESTED: c.request.isin(*RUN_REQUESTS),
             protocol.END_REQUESTED: c.request == "end",
             protocol.EARLIER_READY: unknown_if(~_any_earlier(p, lambda q: ~_is_up(c, q))),
             protocol.EARLIER_DOWN: _any_earlier(p, lambda q: _is_down(c, q) & ~c.restorable[q]),
             protocol.RESTORABLE: c.restorable[p],
             protocol.LATER_ENDED: ~_any_later(p, lambda q: ~_has_ended(c, q)),
             protocol.STOPS_ONLY: c.request == "clear",
-            protocol.TRIED: UNKNOWN,
+            protocol.TRIED: ThreeValued(TRUE, c.request == "spent"),
         },
         effects={protocol.START_PART: start, protocol.STOP_PART: stop, protocol.RECORD_PART: record},
         on_enter=take_event,
@@ -166,7 +168,7 @@ def build_semantics(c: Context) -> TableSemantics:
 def _add_monitors(model: Model) -> None:
     def monitor_answers(answer: str, c: Context, p: Expr) -> None:
         is_possible = {"running": c.part_runs[p], "starting": c.part_runs[p], "absent": ~c.part_runs[p] | c.may_hide[p]}
-        c.when(c.task[p] == "none", _is_idle(c), is_possible.get(answer, TRUE))
+        c.when(c.task[p] == "none", _awaits_result(c), is_possible.get(answer, TRUE))
         c.event[p] = answer
 
     def part_is_found(answer: str, c: Context, p: Expr) -> None:
@@ -181,7 +183,7 @@ def _add_monitors(model: Model) -> None:
 
 def _add_environment(model: Model) -> None:
     def task_ends(task: str, result: str, runs: bool | None, c: Context, p: Expr) -> None:
-        c.when(c.task[p] == task, _is_idle(c))
+        c.when(c.task[p] == task, _awaits_result(c))
         c.task[p] = "none"
         event = "failed" if (task, result) == ("stop", "refused") else result
         c.event[p] = ite(c.orphaned[p], c.event[p], event)
@@ -232,3 +234,8 @@ def _add_environment(model: Model) -> None:
 def _is_idle(c: Context) -> Expr:
     """Whether no result waits for a step. The worker takes one result at a time, so the others are still to come."""
     return c.every(lambda p: c.event[p] == "none")
+
+
+def _awaits_result(c: Context) -> Expr:
+    """A spent request gets no results, which saves states: each of its steps is possible in a plain one, too."""
+    return _is_idle(c) & (c.request != "spent")

@@ -567,6 +567,7 @@ MULTIPLEXER = (
 )
 
 
+MAY_START_PART = part_table.RUN_REQUESTED & ~part_table.STOPS_ONLY & part_table.EARLIER_READY
 NODE_TABLES = (
     *row_changes(
         table_models.GATE_MODEL,
@@ -616,6 +617,7 @@ NODE_TABLES = (
         change_row("part.stopped.restore", guard=part_table.RUN_REQUESTED & part_table.RESTORABLE),
         change_row("part.stopped.restore", guard=part_table.EARLIER_READY & part_table.RESTORABLE),
         change_row("part.failed.clear", guard=part_table.RESTORABLE),
+        change_row("part.stopped.start", guard=MAY_START_PART & part_table.LATER_ENDED),
         change_row("part.launching.done", target="running"),
         change_row("part.failed.up", guard=part_table.SEEN_STARTING),
     ),

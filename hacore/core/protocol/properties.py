@@ -88,7 +88,8 @@ ENDED_ONLY_IF_ALL_PARTS = PropertyDeclaration(
 PARTS_KEEP_ORDER = PropertyDeclaration(
     "PartsKeepOrder",
     "A part starts and stops only on a worker's request: after the parts before it were found running, and after "
-    "the end of those after it. Only the repair of a restorable part leaves the later ones running.",
+    "the end of those after it. Only the repair of a restorable part leaves the later ones running. A start that "
+    "has failed is not repeated for the same request.",
 )
 NO_START_ON_REMAINS = PropertyDeclaration(
     "NoStartOnRemains", "A service is started or moved only after a stop has ended what a failure has left of it."
