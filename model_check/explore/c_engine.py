@@ -24,6 +24,7 @@ import numpy as np
 
 from model_check.cache import cache_dir, digest
 from model_check.explore.circuit import BITS_PER_WORD, EVER, NEVER, Circuit, CircuitStep
+from model_check.explore.commutation import list_commuting_steps
 from model_check.explore.result import PROGRESS_INTERVAL_S, Engine, EngineTask, Exploration, Progress, Words
 from model_check.language.ground import State
 
@@ -70,6 +71,7 @@ class ModelStruct(ctypes.Structure):
         ("sometimes", ctypes.c_int64),
         ("steps", U64_POINTER),
         ("bits", U32_POINTER),
+        ("commutes", U8_POINTER),
         ("checks", U32_POINTER),
     ]
 
@@ -138,6 +140,7 @@ class CEngine(Engine):
         for_steps, for_checks = Circuit(ground), Circuit(ground)
         steps = [_pack_step(for_steps.add_step(instance), ground.word_count) for instance in ground.instances]
         checks = [*map(for_checks.add_formula, (*ground.invariants.values(), *self.sometimes))]
+        commutes = b"".join(bits.to_bytes(len(steps) // 8 + 1, "little") for bits in list_commuting_steps(ground))
         return ModelStruct(
             for_steps=GatesStruct.of(for_steps),
             for_checks=GatesStruct.of(for_checks),
@@ -146,6 +149,7 @@ class CEngine(Engine):
             sometimes=len(self.sometimes),
             steps=_make_array(U64, (number for numbers, _ in steps for number in numbers)),
             bits=_make_array(U32, (number for _, numbers in steps for number in numbers)),
+            commutes=(U8 * len(commutes)).from_buffer_copy(commutes),
             checks=_make_array(U32, checks),
         )
 

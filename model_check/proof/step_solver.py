@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import cache
 from typing import NamedTuple
 
 import z3
@@ -38,9 +39,14 @@ class Assumption(NamedTuple):
     implication: Term
 
 
-def split_guards(action: Action | None) -> list[Expr]:
+def split_guards(action: Action | None) -> tuple[Expr, ...]:
     """Return the conjuncts of a step's guard. The initial state, None, has none."""
-    return [part for guard in (action.guards if action else ()) for part in guard.flatten("and")]
+    return _split(action.guards) if action else ()
+
+
+@cache
+def _split(guards: tuple[Expr, ...]) -> tuple[Expr, ...]:
+    return tuple(part for guard in guards for part in guard.flatten("and"))
 
 
 class StepFormulas:
