@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import gc
 import os
 import signal
@@ -52,4 +53,5 @@ def run_in_background(pipes: list[Connection]) -> None:
 
 def collect_garbage_rarely() -> None:
     """Save most collections in this process. Formulas are never garbage, so collections find little."""
-    gc.set_threshold(50_000)
+    gc.set_threshold(200_000)
+    atexit.register(gc.freeze)  # the last collection would take a tenth of a quick check

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -129,6 +130,7 @@ def check(
     that must be possible never happens; 4 not proved, but no run with a violation is known; 3 a check could not be run;
     2 usage error; 1 a file cannot be read, or an extra is missing.
     """
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # numpy and scipy would start threads that only spin
     with needs_extra("check"):
         from model_check.cache import ResultCache
         from model_check.checks.runner import TLC_GROUPS, CheckRun, Level
@@ -138,12 +140,11 @@ def check(
     results = ResultCache(not no_cache, filter(None, (path, before)))  # first, so that it notices each later change
     tables = _open_tables(path)
     old = _open_old_tables(before, tables()) if before else None
-    chosen = Level(level or "default")
     begin = time.monotonic()
     done = []
     ending = ""
     with needs_extra("check"), _report_model_errors(), progress_bar() as advance, ExitStack() as stack:
-        run = CheckRun(chosen, tables, old, results, advance)
+        run = CheckRun(Level(level or "default"), tables, old, results, advance)
         jobs = _select_jobs(run.list_jobs(), groups)
         for result in stack.enter_context(closing(run.run(jobs))):
             done.append(result)
@@ -154,7 +155,7 @@ def check(
             if ending := formats.describe_early_end(result):
                 break
         unchecked = [] if worst_verdict(done) else run.list_unchecked_rows(jobs)
-    about = {"this run": _describe_run(chosen, path, before)}
+    about = {"this run": _describe_run(run.level, path, before)}
     if any(result.group in TLC_GROUPS for result in done):
         about |= _report_tlc()
     if is_json():

@@ -50,8 +50,9 @@ def find_lasso(exploration: Exploration, given: Expr, goal: Expr, fairness: Sequ
 
     Both are ground formulas: see :meth:`GroundModel.encode_expr`. The exploration must be complete.
     """
-    ground, states = exploration.engine.ground, np.concatenate(exploration.levels)
-    depth = np.repeat(np.arange(exploration.depth), [*map(len, exploration.levels)])
+    ground = exploration.engine.ground
+    states = np.concatenate([part for parts in exploration.level_parts for part in parts])
+    depth = np.repeat(np.arange(exploration.depth), [sum(map(len, parts)) for parts in exploration.level_parts])
     without_goal = ~evaluate_all(ground, goal, states)
     states, depth = states[without_goal], depth[without_goal]
     begin = np.append(np.where(evaluate_all(ground, given, states), depth, UNREACHED), UNREACHED).astype(np.int32)

@@ -14,11 +14,15 @@ import numpy as np
 import pytest
 from hypothesis import HealthCheck, given, settings
 
+from hacore.core.protocol.catalog import TABLES
+from model_check.checks.safety import build_checked_model
 from model_check.explore import c_engine, explore, numpy_engine, state_set
+from model_check.explore.commutation import list_commuting_steps
 from model_check.explore.result import Exploration, Progress
 from model_check.language.expr import BOOL, Count, Domain, Expr
 from model_check.language.ground import GroundModel, State, evaluate
 from model_check.language.model import Context, Field, Model
+from model_check.models.configs import one_node_config
 from tests.model_check.random_models import model_strategy
 from tests.support.processes import python_words, run_captured
 
@@ -105,7 +109,7 @@ def test_numpy_agrees_with_plain_python(model: Model, word: int, deadlock: bool)
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(("word", "deadlock"), [(3, True), (64, False)])
-@settings(max_examples=6, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=40, suppress_health_check=[HealthCheck.too_slow])
 @given(model=model_strategy())
 def test_c_agrees_with_plain_python(model: Model, word: int, deadlock: bool) -> None:
     check(model, "cc", word, deadlock)
@@ -252,3 +256,23 @@ except MemoryError as error:
 def test_next_word_does_not_undo_a_change_of_the_highest_bit_in_the_hash() -> None:
     states = np.array([[0, 0], [1 << 63, 1 << 63 | 1 << 31]], np.uint64)
     assert len(state_set.StateSet(states).states) == 2
+
+
+def test_steps_commute_unless_one_changes_what_the_other_uses() -> None:
+    model = Model("copies", [Field(name, BOOL) for name in "abc"])
+    model.add_action("set a", lambda c: c.write("a", (), True))
+    model.add_action("set b", lambda c: c.write("b", (), True))
+    model.add_action("copy a to c", lambda c: c.write("c", (), c.a))
+    model.add_action("clear b", lambda c: c.write("b", (), False))
+    model.add_action("wait for c", lambda c: c.when(c.c))
+    assert list_commuting_steps(GroundModel(model)) == [0b11010, 0b10100, 0b01000, 0b10000, 0]
+
+
+@pytest.mark.thorough
+def test_engines_agree_on_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only the engine in C leaves out steps that commute, and most steps of two daemons do."""
+    ground = GroundModel(build_checked_model(one_node_config("small", "", "suspect time_passes"), TABLES))
+    in_c = explore(ground, deadlock=True)
+    monkeypatch.setenv("CC", "no-such-compiler")
+    assert summarize(in_c) == summarize(explore(ground, deadlock=True))
+    assert (in_c.engine.name, in_c.complete) == ("c", True)
