@@ -1,4 +1,4 @@
-"""The cache of compiled models, and of the results of checks and proofs.
+"""The cache of the compiled search, and of the results of checks and proofs.
 
 A result is stored under a hash of everything that it depends on, so a change makes it unreachable instead of stale.
 Only successes are stored: a failure is found again each time. The files may be deleted at any time.

@@ -1,7 +1,7 @@
 """A small language for state machines: fields, actions, invariants.
 
 A model is declared by plain Python functions that run once, over symbolic values. What they do is recorded as an
-expression graph, from which the explorer generates native code, the prover Z3 terms, and
+expression graph, from which the explorer generates a circuit, the prover Z3 terms, and
 :mod:`model_check.tla.module_writer` a module for TLC. So there is one declaration, and no second model::
 
     NODE = Domain("Node", 2, "k")

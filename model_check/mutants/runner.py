@@ -72,7 +72,7 @@ def try_mutants(
 
 
 class MutantExplorer:
-    """Explores several mutants in one configuration, with one compiled model."""
+    """Explores several mutants in one configuration, with one ground model."""
 
     def __init__(self, config: MutantConfig, mutants: Sequence[Mutant]) -> None:
         self._config = config

@@ -1,4 +1,4 @@
-"""Combine many mutants in one model, so that they cost one compilation.
+"""Combine many mutants in one model, so that it is grounded only once.
 
 A *chosen* field selects the mutant for each run. New actions of a mutant are enabled only in its runs, and actions that
 it lacks are enabled in all other runs.
