@@ -316,10 +316,16 @@ _TAKEOVER = (
         RELEASE_MEMBER HOLD_MEMBER NOTE_CURRENT SWITCH_PEER_OFF RECORD_DECISION CLEAR_DECISION FORGET_CURRENT""",
     ),
     Modelled(
-        "The model of the turns has the link, a failed disk, a pause, and power-offs that take time.",
-        "PEER_FAILED MEMBER_WORKS TAKEOVER_ARMED DEVICE_REPORTS_OFF",
+        "The model of the turns has the link, failed disks and devices, a pause, and power-offs that take time.",
+        "PEER_FAILED MEMBER_WORKS TAKEOVER_ARMED RETRY_TOO_EARLY DEVICE_ANSWERS DEVICE_REPORTS_OFF",
     ),
-    Safeguard("Facts and actions", _LAST_ANSWER, sequels="STEP_DONE", selectors="STEP_DONE"),
+    Safeguard(
+        "Facts and actions",
+        f"{_LAST_ANSWER} Some steps, such as a copy of the data, have no effect in the model.",
+        permissions="STEP_DONE",
+        sequels="STEP_DONE",
+        selectors="STEP_DONE",
+    ),
     Safeguard("Facts and actions", _FEWER_READS, selectors="OTHERS_OFF PEER_OVERDUE"),
     Safeguard(
         "Old machines",
@@ -341,16 +347,13 @@ _TAKEOVER = (
         actions="WITHDRAW COPY_DATA REMOVE_MEMBER END_CLAIM RESTORE_COPY REJOIN_STORE",
         selectors="VOTE_SPARE",
     ),
-    Irrelevant(
-        "They only delay an attempt that may fail. The models allow any delay.", "RETRY_TOO_EARLY DEVICE_ANSWERS"
-    ),
     Irrelevant("It only saves an election.", "MOVE_LEADER"),
 )
 
 _WATCHDOG = (
     Modelled(
         "The multiplexer's model has the clients, their messages and deadlines, and the hardware.",
-        """CLIENTS_LEFT OPEN_REQUESTED RESUME_REQUESTED MOVE_REQUESTED CLOSE_REQUESTED MESSAGE_WAITING DEADLINE_AHEAD
+        """CLIENTS_LEFT RESUME_REQUESTED MOVE_REQUESTED CLOSE_REQUESTED MESSAGE_WAITING DEADLINE_AHEAD
         ALL_DEADLINES_AHEAD ALL_DEADLINES_FAR HARDWARE_OPEN FED_IN_ROUND FEED_DUE TIMEOUT_LONG CLIENT_LOST
         CLIENT_VANISHED LAST_CLIENT OPEN_HARDWARE FEED_HARDWARE FEED_LONG SHORTEN_TIMEOUT MOVE_DEADLINE REFUSE""",
     ),
@@ -362,6 +365,7 @@ _WATCHDOG = (
     Safeguard(
         "Watchdog",
         "The model derives from these actions what a client relies on, so it cannot check them against that.",
+        permissions="OPEN_REQUESTED",
         actions="ACCEPT ADMIT_CLIENT REPLACE_CLIENT REMOVE_CLIENT CLOSE_HARDWARE",
     ),
     Irrelevant("It only informs operators.", "REPORT_CLIENTS"),

@@ -1,4 +1,4 @@
-"""Check that each round of a daemon ends, for all values of its facts.
+"""Check that each round of a daemon ends, and that the daemon exits on request, for all values of its facts.
 
 A daemon takes steps until a row ends its round, and only then sleeps, takes new requests, or serves the next service.
 The models allow a round of any length. So a solver searches each table for a cycle of rows without such an end, while
@@ -8,14 +8,14 @@ A cycle that needs another fact than an answer to change back and forth is not f
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import z3
 
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.properties import ROUNDS_END
-from hacore.core.protocol.table import Action, Fact, Guard, Row, Table
-from hacore.core.protocol.tables import GRANTED
+from hacore.core.protocol.properties import EXITS_ON_REQUEST, ROUNDS_END, PropertyDeclaration
+from hacore.core.protocol.table import ALWAYS, Action, Fact, Guard, Row, Table
+from hacore.core.protocol.tables import GRANTED, RESTART_REQUESTED, SHUTDOWN_REQUESTED
 from hacore.core.protocol.tables import crm_table as crm
 from hacore.core.protocol.tables import lrm_table as lrm
 from hacore.core.protocol.tables import takeover_table as takeover
@@ -23,13 +23,8 @@ from hacore.core.protocol.tables import watchdog_table as watchdog
 from model_check.proof.lint import guard_to_z3, list_firing_cases
 from model_check.report.changed_rows import find_effective_changes, mark_steps
 from model_check.report.lanes import assign_lanes
-from model_check.report.narration import ACTORS
+from model_check.report.narration import ACTORS, CONSEQUENCES
 from model_check.report.outcome import Check, Step, Verdict, Violation
-
-CONSEQUENCE = (
-    "The daemon repeats its work without a pause, and takes no new requests. An LRM that writes no heartbeat counts as "
-    "lost, so no search for a second copy waits for its node."
-)
 
 ANSWERS = (GRANTED, lrm.ACCEPTED, lrm.NOTHING_LEFT, takeover.STEP_DONE)
 """The facts that refer to the last action. Each action of a cycle may get another answer."""
@@ -65,18 +60,37 @@ Assumed is that the disk takes the removal of a decision in the end. The takeove
 """
 
 
+EXIT_REQUESTS: dict[str, Guard] = {
+    "crm": (RESTART_REQUESTED | SHUTDOWN_REQUESTED) & ~crm.DEPARTURE_PENDING,
+    "lrm": RESTART_REQUESTED & ~SHUTDOWN_REQUESTED & ~lrm.STOPS_UNREPORTED,
+}
+"""By table: when its daemon must exit."""
+GUARDING_STATES = {state for state in lrm.LRM.by_state if not state.startswith(("wait", "maintenance.empty"))}
+"""In these states, an LRM waits for the master before it exits. The liveness of the cluster's model covers that."""
+
+
 def check_rounds(tables: Mapping[str, Table]) -> Check:
     """Check the tables that have rounds. A violation has the rows that lead to the cycle, and those that repeat."""
     with_rounds = [tables[name] for name, own in TABLES.items() if any(row.ends_round for row in own.rows)]
-    check = Check("prove", "rounds", ROUNDS_END.sentence, figures={"tables": len(with_rounds)})
+    sentence = f"{ROUNDS_END.sentence} {EXITS_ON_REQUEST.sentence}"
+    check = Check("prove", "rounds", sentence, figures={"tables": len(with_rounds)})
     for table in with_rounds:
         if row := _find_missing_end(table):
-            run = _describe_run([*_find_path(table, row.state), row], [], tables)
+            run = _describe_run(ROUNDS_END, [*_find_path(table, row.state), row], [], tables)
             return check.judge(Verdict.LIVENESS, f"{ROUNDS_END.name} does not hold: {row.id} must end the round", run)
-        if cycle := _find_cycle(table):
-            run = _describe_run(_find_path(table, cycle[0].state), cycle, tables)
-            return check.judge(Verdict.LIVENESS, f"{ROUNDS_END.name} does not hold", run)
+        for prop, rows, premise in _list_searches(table):
+            if cycle := _find_cycle(table, rows, premise):
+                run = _describe_run(prop, _find_path(table, cycle[0].state), cycle, tables)
+                return check.judge(Verdict.LIVENESS, f"{prop.name} does not hold", run)
     return check
+
+
+def _list_searches(table: Table) -> Iterator[tuple[PropertyDeclaration, list[Row], Guard]]:
+    """Yield each property, the rows that must not form a cycle, and the condition under which they must not."""
+    yield ROUNDS_END, [row for row in table.rows if not row.ends_round], ALWAYS
+    if table.name in EXIT_REQUESTS:
+        excused = GUARDING_STATES if table.name == "lrm" else set()
+        yield EXITS_ON_REQUEST, [row for row in table.rows if row.state not in excused], EXIT_REQUESTS[table.name]
 
 
 def _find_missing_end(table: Table) -> Row | None:
@@ -88,17 +102,19 @@ def _find_missing_end(table: Table) -> Row | None:
     return None
 
 
-def _find_cycle(table: Table) -> list[Row]:
-    """Return a cycle of rows that can repeat for ever within one round; no rows if there is none."""
+def _find_cycle(table: Table, rows: Sequence[Row], premise: Guard) -> list[Row]:
+    """Return some of the rows that can repeat for ever while the premise holds; none if there is no such cycle."""
     cases = list_firing_cases(table.rows)
-    is_taken = {row.id: z3.And(_is_in_cycle(row.state), _bind_answers(cases[row.id], row.state)) for row in table.rows}
+    is_taken = {row.id: z3.And(_is_in_cycle(row.state), _bind_answers(cases[row.id], row.state)) for row in rows}
     solver = z3.Solver()
-    solver.add(z3.Or(*is_taken.values()), *map(guard_to_z3, TABLES[table.name].assumptions))
-    solver.add(*(z3.Implies(is_taken[row.id], _continues_cycle(row)) for row in table.rows))
+    solver.add(z3.Or(*is_taken.values()), *map(guard_to_z3, (premise, *TABLES[table.name].assumptions)))
+    for state in table.states_by_name:
+        solver.add(z3.Implies(_is_in_cycle(state), z3.Or([is_taken[row.id] for row in rows if row.state == state])))
+    solver.add(*(z3.Implies(is_taken[row.id], _continues_cycle(row)) for row in rows))
     if solver.check() == z3.unsat:
         return []
     model = solver.model()
-    taken = (row for row in table.rows if model.eval(is_taken[row.id], model_completion=True))
+    taken = (row for row in rows if model.eval(is_taken[row.id], model_completion=True))
     return _extract_cycle({row.state: row for row in taken})
 
 
@@ -116,8 +132,6 @@ def _bind_answers(formula: z3.BoolRef, state: str) -> z3.BoolRef:
 
 
 def _continues_cycle(row: Row) -> z3.BoolRef:
-    if row.ends_round:
-        return z3.BoolVal(False)
     progress = [_bind_answers(guard_to_z3(PROGRESS[action]), row.target) for action in row.do if action in PROGRESS]
     kept_answers = [_get_answer(fact, row.target) == _get_answer(fact, row.state) for fact in ANSWERS if not row.effect]
     return z3.And(_is_in_cycle(row.target), *progress, *kept_answers)
@@ -144,7 +158,9 @@ def _find_path(table: Table, state: str) -> list[Row]:
     return paths.get(state, [])
 
 
-def _describe_run(path: Sequence[Row], cycle: Sequence[Row], tables: Mapping[str, Table]) -> Violation:
+def _describe_run(
+    prop: PropertyDeclaration, path: Sequence[Row], cycle: Sequence[Row], tables: Mapping[str, Table]
+) -> Violation:
     binding = {"n": 0, "m": 0}
     changes = find_effective_changes(tables)
     steps = []
@@ -155,4 +171,4 @@ def _describe_run(path: Sequence[Row], cycle: Sequence[Row], tables: Mapping[str
             sentence += f" CHANGED: {row.id}: {changes[row.id]}."
         steps.append(assign_lanes(Step(number, row.id, row.id, {}, sentence, fired=(row.id,)), binding, tables))
     marked = tuple(mark_steps(steps, tables, None))
-    return Violation(*ROUNDS_END, marked[: len(path)], marked[len(path) :], consequence=CONSEQUENCE)
+    return Violation(*prop, marked[: len(path)], marked[len(path) :], consequence=CONSEQUENCES[prop.name])

@@ -79,12 +79,14 @@ WATCHDOG_MODEL = SeparateModel(
             for name in ("watchdog_s", "hardware_s", "long_hardware_s", "reset_s")
         ),
     },
+    list_possibilities=multiplexer.list_possibilities,
 )
 GATE_MODEL = SeparateModel(
     "gate",
     lambda tables: job_gate.build_gate_model(tables["gate"]),
     "A service has one job at a time, and each kind of start waits for the same obstacles",
     {},
+    list_possibilities=job_gate.list_possibilities,
 )
 PART_MODEL = SeparateModel(
     "parts",
@@ -113,6 +115,7 @@ TAKEOVER_MODEL = SeparateModel(
     {"nodes": replica.NODE.size},
     takeover.auxiliary_invariants,
     "any number of takeovers and returns",
+    takeover.list_possibilities,
 )
 OUTLET_MODEL = SeparateModel(
     "outlets",

@@ -16,6 +16,7 @@ from model_check.models.second_copy import SERVICE
 
 JOBS = ("none", "start", "repair", "upkeep", "stop", "early_move", "shutdown")
 """A stop stands for any move, too, except for a live move whose target is not guarded yet."""
+NEVER_READY = {"none", "early_move"}
 START_OBSTACLES = (protocol.CHECKS_FAILING, protocol.CRASH_PAUSE, protocol.RETRY_PAUSE, protocol.STOP_PAUSE)
 REQUEST_OBSTACLES = (protocol.AWAITS_SEARCH, protocol.AWAITS_EARLIER, protocol.AWAITS_CHECKS)
 FLAGS = {
@@ -46,6 +47,14 @@ def build_gate_model(table: Table = protocol.GATE) -> Model:
         NO_EARLY_MOVE.name: ~(c.passed & (c.due_job == "early_move")),
     }
     return model
+
+
+def list_possibilities(c: Context) -> dict[str, Expr]:
+    """Return what must happen in some run, by its sentence."""
+    is_ready = c.passed & ~c.withheld
+    each_job = {f"A due {job} gets ready.": is_ready & (c.due_job == job) for job in JOBS if job not in NEVER_READY}
+    is_failing = c.checks_failing & c.crash_pause
+    return each_job | {"A stop gets ready while the start must wait.": is_ready & (c.due_job == "stop") & is_failing}
 
 
 def _may_start(c: Context) -> Expr:
@@ -84,7 +93,7 @@ def _build_semantics(c: Context) -> TableSemantics:
 def _add_environment(model: Model) -> None:
     def change(name: str, value: object) -> ActionBody:
         def apply(c: Context) -> None:
-            c.when(c.gate[0] != "delayed")  # the facts stay the same within a turn
+            c.when(~c.gate[0].isin("due", "delayed"))  # the facts stay the same within a turn
             c.write(name, [], value)
             c.passed = False
             c.withheld = False

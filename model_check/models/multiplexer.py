@@ -444,6 +444,11 @@ class MultiplexerModel(Model):
         }
 
 
+def list_possibilities(c: Context) -> dict[str, Expr]:
+    """Return what must happen in some run, by its sentence."""
+    return {"A client is admitted.": c.some(lambda k: c.guaranteed[k])}
+
+
 def build_multiplexer_model(tables: Mapping[str, Table] = TABLES, config: MultiplexerConfig = SMALL_CONFIG) -> Model:
     """The model, with its properties as invariants."""
     return MultiplexerModel(config, tables["watchdog"])

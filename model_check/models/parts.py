@@ -123,7 +123,8 @@ def build_semantics(c: Context) -> TableSemantics:
 
     def stop(c: Context, p: Expr) -> None:
         begin("stop", c, p)
-        c.wrong_order = (c.request == "none") | _must_wait_for_later(c, p)
+        is_repeated = (c.request == "spent") & c.part[p].isin("failed", "stuck")
+        c.wrong_order = (c.request == "none") | is_repeated | _must_wait_for_later(c, p)
 
     def record(c: Context, p: Expr) -> None:
         c.record[p] = True

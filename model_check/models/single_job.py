@@ -257,7 +257,7 @@ def _list_changes() -> dict[Action, Outcomes]:
     """Return the outcomes of each action that changes the service. The one that fails changes nothing."""
     run, await_start = partial(_become, "healthy"), partial(_become, "broken")
     fail_member = partial(_become, "broken", has_failed_member=True)
-    repair = {"(fails)": do_nothing, "(ends all)": partial(_become, "absent")}
+    repair: Outcomes = {"(fails)": do_nothing, "(ends all)": partial(_become, "absent")}
     return {
         protocol.START_SERVICE: {"": run, "(fails)": do_nothing, "(half done)": fail_member},
         protocol.RESTART_MEMBERS: {"": run, "(half done)": fail_member, "(slow)": await_start, **repair},

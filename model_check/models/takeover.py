@@ -94,6 +94,11 @@ def build_takeover_model(
     return model
 
 
+def list_possibilities(c: Context) -> dict[str, Expr]:
+    """Return what must happen in some run, by its sentence."""
+    return {"Both members are current.": of_both(lambda n, _: c.noted[n])}
+
+
 def _is_alone(c: Context, n: Expr) -> Expr:
     """Whether the member needs no other one for a quorum."""
     return c.lists_peer[n] != "voter"

@@ -149,7 +149,7 @@ CONSEQUENCES = {
     ),
     properties.NO_NEEDLESS_FENCING.name: "A live node is reset, which interrupts all its services.",
     properties.NO_MUTUAL_POWER_OFF.name: "Both machines are off, so no service runs until an operator acts.",
-    properties.NO_NEEDLESS_TAKEOVER.name: "A machine that could run services loses its power.",
+    properties.NO_NEEDLESS_TAKEOVER.name: "The store stops, or a machine that could run services loses its power.",
     properties.OPERATOR_KEEPS_OFF.name: "The machine boots while an operator relies on it being off, or works on it.",
     properties.OLD_MACHINE_STAYS_OFF.name: "The machine can start services from its old documents, so they run twice.",
     properties.NO_RISKY_POWER_ON.name: "The boot can start a service that runs elsewhere, or disturb its failover.",
@@ -171,6 +171,11 @@ CONSEQUENCES = {
     properties.COPY_IS_STOPPED.name: "The service keeps running twice.",
     properties.ONLY_COPIES_STOPPED.name: "The only instance of the service is stopped.",
     properties.STOP_EXCLUDES_WORKERS.name: "The stop can end a service that a worker has just started.",
+    properties.ROUNDS_END.name: (
+        "The daemon repeats its work without a pause, and takes no new requests. An LRM that writes no heartbeat "
+        "counts as lost, so no search for a second copy waits for its node."
+    ),
+    properties.EXITS_ON_REQUEST.name: "An update or a shutdown hangs until the init system kills the daemon.",
     properties.NO_DEADLOCK.name: "No daemon can take another step, so no service is started or recovered any more.",
 }
 """By property."""

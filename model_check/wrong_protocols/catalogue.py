@@ -652,8 +652,9 @@ NODE_TABLES = (
     ),
 )
 
+ROUND_CHECK = RowCheck("rounds", check_rounds)
 ROUNDS = row_changes(
-    RowCheck("rounds", check_rounds),
+    ROUND_CHECK,
     "A daemon does not end its round.",
     "RoundsEnd",
     change_row("lrm.wait.maintenance", guard=MAINTENANCE_REQUESTED | lrm_table.MODE_IDLE),
@@ -664,6 +665,13 @@ ROUNDS = row_changes(
     change_row("takeover.watching.current", ends_round=False),
     change_row("takeover.copied.failed", ends_round=False),
     change_row("watchdog.opening.admit", ends_round=False),
+)
+ROUNDS += row_changes(
+    ROUND_CHECK,
+    "A daemon ignores the request to exit.",
+    "ExitsOnRequest",
+    remove_rows("crm.master.quit"),
+    remove_rows("lrm.empty.quit"),
 )
 
 OUTDATED = ~replica_table.RECORDED_CURRENT

@@ -38,6 +38,7 @@ TAKEOVERS = (
         "A machine of a pair switches its peer off outside its turn.",
         "NoMutualPowerOff",
         change_row("takeover.suspecting.hold", guard=takeover.DEVICE_ANSWERS & ~takeover.DEVICE_REPORTS_OFF),
+        remove_rows("takeover.suspecting.pause"),
         change_row("takeover.switched.failed", target="held", ends_round=False),
     ),
     *row_changes(
@@ -45,6 +46,7 @@ TAKEOVERS = (
         "A machine of a pair switches its peer off without need.",
         "NoNeedlessTakeover",
         remove_rows("takeover.held.returned"),
+        change_row("takeover.watching.suspect", guard=takeover.MEMBER_WORKS & takeover.TAKEOVER_ARMED),
         change_row("takeover.watching.suspect", guard=takeover.PEER_FAILED & takeover.MEMBER_WORKS),
         change_row("takeover.watching.suspect", guard=takeover.PEER_FAILED & takeover.TAKEOVER_ARMED),
     ),

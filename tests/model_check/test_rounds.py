@@ -20,7 +20,7 @@ def test_rounds_of_hacore_end() -> None:
 
 
 @pytest.mark.parametrize("wrong", ROUNDS, ids=lambda wrong: wrong.name)
-def test_endless_round_is_shown_as_a_run_with_the_changed_row(wrong: WrongProtocol) -> None:
+def test_endless_cycle_is_shown_as_a_run_with_the_changed_row(wrong: WrongProtocol) -> None:
     tables = wrong.build_tables()
     check = check_rounds(tables)
     assert check.verdict is Verdict.LIVENESS
@@ -29,8 +29,9 @@ def test_endless_round_is_shown_as_a_run_with_the_changed_row(wrong: WrongProtoc
     table = tables[changed.partition(".")[0]]
     rows = [table.by_id[step.row] for step in (*violation.steps, *violation.cycle, *violation.cycle[:1])]
     assert [row.state for row in rows] == [table.initial, *(row.target for row in rows[:-1])]
-    assert not any(table.by_id[step.row].ends_round for step in violation.cycle)
-    assert any(f"CHANGED: {changed}" in step.sentence for step in (*violation.steps, *violation.cycle))
+    assert violation.property == wrong.violates
+    assert any(table.by_id[step.row].ends_round for step in violation.cycle) == (wrong.violates == "ExitsOnRequest")
+    assert any(changed in step.marks for step in (*violation.steps, *violation.cycle))
 
 
 def test_new_state_that_waits_within_a_round_is_refused() -> None:

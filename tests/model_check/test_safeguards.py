@@ -17,6 +17,7 @@ from hacore.core.protocol.tables import (
     disarm_table,
     lrm_table,
     service_table,
+    takeover_table,
     watchdog_table,
 )
 from model_check import declarations
@@ -137,6 +138,11 @@ LOST_SAFEGUARDS = {
         change_row("takeover.watching.wait", target="forgotten"),
         "Store",
         "takeover.watching.wait bypasses VOTE_SPARE",
+    ),
+    "a step after a failed one": (
+        change_row("takeover.stopped.continue", guard=~takeover_table.STEP_DONE),
+        "Facts and actions",
+        "takeover.stopped.continue drops or weakens STEP_DONE",
     ),
     "a target behind an action": (
         change_row("takeover.following.continue", target="departed"),

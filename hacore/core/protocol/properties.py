@@ -88,8 +88,8 @@ ENDED_ONLY_IF_ALL_PARTS = PropertyDeclaration(
 PARTS_KEEP_ORDER = PropertyDeclaration(
     "PartsKeepOrder",
     "A part starts and stops only on a worker's request: after the parts before it were found running, and after "
-    "the end of those after it. Only the repair of a restorable part leaves the later ones running. A start that "
-    "has failed is not repeated for the same request.",
+    "the end of those after it. Only the repair of a restorable part leaves the later ones running. A part that "
+    "has failed during a request is left as it is.",
 )
 NO_START_ON_REMAINS = PropertyDeclaration(
     "NoStartOnRemains", "A service is started or moved only after a stop has ended what a failure has left of it."
@@ -180,7 +180,8 @@ NO_NEEDLESS_FENCING = PropertyDeclaration(
 NO_MUTUAL_POWER_OFF = PropertyDeclaration("NoMutualPowerOff", "The machines of a pair never switch each other off.")
 NO_NEEDLESS_TAKEOVER = PropertyDeclaration(
     "NoNeedlessTakeover",
-    "A machine switches its peer off only if the peer has failed, its own member works, and the cluster is not paused.",
+    "A machine holds its member only after a fault. It switches its peer off only if the peer has failed, its own "
+    "member works, and the cluster is not paused.",
 )
 OPERATOR_KEEPS_OFF = PropertyDeclaration(
     "OperatorKeepsOff",
@@ -283,6 +284,9 @@ FENCED_RETURNS = PropertyDeclaration(
 ROUNDS_END = PropertyDeclaration(
     "RoundsEnd",
     "Each round of a daemon ends, even if nothing else happens: at the latest with its exit, or a reply to a client.",
+)
+EXITS_ON_REQUEST = PropertyDeclaration(
+    "ExitsOnRequest", "A CRM exits on request, and so does an LRM that must restart while it guards nothing."
 )
 MOVES_PAUSE = PropertyDeclaration(
     "MovesPause",
