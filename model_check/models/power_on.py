@@ -201,7 +201,7 @@ def _add_machine(model: Model) -> None:
     def machine_is_switched_off_by_hand(c: Context) -> None:
         c.has_power = False
 
-    def machine_boots(c: Context) -> None:
+    def machine_gets_power(c: Context) -> None:
         c.when(~c.has_power)
         c.has_power = True
         end_command(c)
@@ -218,7 +218,7 @@ def _add_machine(model: Model) -> None:
     def a_day_passes(c: Context) -> None:
         c.switched_on_today = False
 
-    _add_events(model, machine_is_switched_off_by_hand, machine_boots, node_writes_a_heartbeat)
+    _add_events(model, machine_is_switched_off_by_hand, machine_gets_power, node_writes_a_heartbeat)
     _add_events(model, node_goes_offline, a_day_passes)
 
 

@@ -20,6 +20,7 @@ from hacore.core.protocol.tables import worker_table as protocol
 from model_check.language.expr import FALSE, TRUE, Domain, Expr, any_of, implies, ite
 from model_check.language.model import ActionBody, Context, Model, choice, flag
 from model_check.models.rows import Outcomes, TableSemantics, Truth, build_table_model, do_nothing, unknown_if
+from model_check.models.second_copy import SERVICE
 
 NODE = Domain("Node", 1)
 STARTS, MOVES = ("start", "watch"), ("relocate", "migrate", "balance")
@@ -75,7 +76,7 @@ CIRCUMSTANCES: dict[str, tuple[tuple[str, ...], Mapping[str, object]]] = {
 
 def build_job_model(table: Table = protocol.WORKER) -> Model:
     """Build the model, with its properties as invariants."""
-    state = choice("worker_state", ("none", "due", *table.by_state), "The worker's state in the table.", NODE)
+    state = choice("worker_state", ("none", "due", *table.by_state), "The worker's state in the table.", NODE, SERVICE)
     model = build_table_model("worker", (*FIELDS, state), table, build_semantics)
     _add_job(model, table)
     c = model.state()
@@ -94,12 +95,12 @@ def build_job_model(table: Table = protocol.WORKER) -> Model:
 
 
 def _has_ended(c: Context, table: Table) -> Expr:
-    return c.worker_state[0].isin(*(state.name for state in table.states if state.final))
+    return c.worker_state[0, 0].isin(*(state.name for state in table.states if state.final))
 
 
 def _is_outcome_one_of(c: Context, conditions: Mapping[str, Expr]) -> Expr:
     """Whether the worker has one of these outcomes, and that outcome's condition holds."""
-    return any_of((c.worker_state[0] == outcome) & condition for outcome, condition in conditions.items())
+    return any_of((c.worker_state[0, 0] == outcome) & condition for outcome, condition in conditions.items())
 
 
 def _has_remains(c: Context) -> Expr:
@@ -302,17 +303,17 @@ def build_semantics(c: Context) -> TableSemantics:
         protocol.ABORT_OPERATION: partial(unlock, _may_abort(c)),
         protocol.REMOVE_LOCK: partial(unlock, _may_remove_lock(c)),
     }
-    return TableSemantics("worker_state", "n", _list_facts(c), effects, call_conditions=(TRUE, FALSE))
+    return TableSemantics("worker_state", "ns", _list_facts(c), effects, call_conditions=(TRUE, FALSE))
 
 
 def _add_job(model: Model, table: Table) -> None:
     def become_due(job: str, c: Context) -> None:
-        c.when(c.worker_state[0] == "none")
+        c.when(c.worker_state[0, 0] == "none")
         c.job = job
-        c.worker_state[0] = "due"
+        c.worker_state[0, 0] = "due"
 
     def prepare(jobs: tuple[str, ...], changes: Mapping[str, object], c: Context) -> None:
-        c.when(c.worker_state[0] == "due", c.job.isin(*jobs))
+        c.when(c.worker_state[0, 0] == "due", c.job.isin(*jobs))
         for name, value in changes.items():
             c.write(name, [], value)
 
@@ -323,8 +324,8 @@ def _add_job(model: Model, table: Table) -> None:
 
     @model.event
     def the_worker_begins(c: Context) -> None:
-        c.when(c.worker_state[0] == "due")
-        c.worker_state[0] = table.initial
+        c.when(c.worker_state[0, 0] == "due")
+        c.worker_state[0, 0] = table.initial
         c.must_unlock = _must_wait(c) & (_may_abort(c) | _may_remove_lock(c))
 
     @model.event
