@@ -72,7 +72,7 @@ types: setup
 	@$(BIN)/mypy
 
 QUICK := -n 2 -m "not thorough and $(SHORT) and not timed" --no-trace-check
-MODEL_TESTS := tests/simulation tests/model_check
+MODEL_TESTS := tests/simulation tests/model_check tests/replay
 
 test-quick: setup
 	@$(PYTEST) $(QUICK) $(addprefix --ignore ,tests/system $(MODEL_TESTS))
@@ -118,7 +118,7 @@ test-all: ## Run all tests, in some hours; as root, it installs the programs tha
 PART := $(PYTEST) --timeout 900
 TESTS := not search and not timed and not vm
 TLC_TESTS := tests/system/model_check
-PROTOCOL_TESTS := tests/model_check tests/pve tests/conformance $(TLC_TESTS)
+PROTOCOL_TESTS := tests/model_check tests/pve tests/conformance tests/replay $(TLC_TESTS)
 SITE_TESTS := tests/system/sites
 DAEMON_TESTS := $(addprefix tests/system/,runtime blackbox)
 MACHINE_TESTS := $(addprefix tests/system/,deploy guides)
