@@ -129,10 +129,10 @@ class NodeWatch:
         silent_s = {node: self._measure_silence_s(node, now_s) for node in nodes}
         departed = frozenset(node for node in nodes if has_departed(snapshot, node))
         found_off = self.power.find_off(snapshot, now_s)
-        online = frozenset(node for node in nodes if self._is_online(snapshot, node, silent_s[node], now_s))
-        online -= departed | found_off
-        switched_off = {node for node in departed if is_switched_off(snapshot, node)}
         silent = frozenset(node for node in nodes if silent_s[node] >= timing.offline_delay_s)
+        online = frozenset(node for node in nodes if self._is_online(snapshot, node, silent_s[node], now_s))
+        online -= departed | found_off | silent  # an LRM's heartbeat may count for longer than the offline delay
+        switched_off = {node for node in departed if is_switched_off(snapshot, node)}
         failing_checks = read_checks(snapshot, rules).find_failures(online)
         lasting = failing_checks - self.observations.overcome_failures  # the master counts the others again
         failures = status.failures
@@ -153,7 +153,7 @@ class NodeWatch:
             forgotten_failures=timer.find_elapsed(lambda _: timing.failure_memory_s, now_s) - suspects - remembered,
             due_retries=self._observe_retries(status, now_s),
             lost=lost,
-            lost_owners=_find_guarded(snapshot, lost - online),
+            lost_owners=_find_guarded(snapshot, lost),
             overdue=frozenset(node for node in nodes if silent_s[node] >= max(timing.reboot_s, timing.offline_delay_s)),
             gone_long=frozenset(node for node in nodes if silent_s[node] >= ABSENCE_TIMEOUT_S),
             expired=frozenset(filter(has_expired, nodes)),

@@ -17,6 +17,7 @@ from hacore_lab.sim.cluster_state import name_part
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
+from hacore_lab.sim.node_links import fencing_setting
 from hacore_lab.sim.node_state import Deferral, SimProcess
 from hacore_lab.sim.part_faults import ANY
 from hacore_lab.sim.simulator import Simulator
@@ -310,3 +311,19 @@ def test_companion_that_follows_a_crash_loop_drives_no_service_away() -> None:
     cluster.crash("ct:1")
     cluster.run(150)
     assert {call.sid for call in cluster.calls} == {"ct:1", "ct:4"}
+
+
+@pytest.mark.parametrize("seed", [3, 4])
+def test_lost_node_does_not_get_its_service_back(seed: int) -> None:
+    """An LRM's heartbeat shows its node as online for longer than a CRM's, but not once the node is lost."""
+    cluster = SimulatedCluster(seed=seed)
+    sid, victim = cluster.find_service_off_master()
+    cluster.set_settings(fencing=fencing_setting(cluster.nodes), power_on=False)
+    cluster.sim.fence_devices.behaviours = ["works"]
+    cluster.set_rules(pinned=pin(sid, victim))
+    cluster.run(3)
+    cluster.queue_command(f"fence {victim}")
+    cluster.wait_for_power_off(victim)
+    cluster.run(10)
+    assert cluster.service_state(sid) == "recovery"
+    assert len(cluster.list_events("fence_started")) <= 2  # the node seems online just after the first fencing

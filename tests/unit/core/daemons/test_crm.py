@@ -202,6 +202,14 @@ def test_node_is_online_as_long_as_if_its_crm_had_left_out_no_heartbeat(crm: Crm
     assert ["n2" in crm.observe(at_s).online for at_s in (until_s - 0.01, until_s + 0.01)] == [True, False]
 
 
+def test_lost_node_is_not_online_although_its_lrm_has_written_the_last_heartbeat() -> None:
+    crm = CrmBench(replace(TIMING, outage_s=0, offline_delay_s=TIMING.offline_s))
+    crm.put(heartbeat_key("n2"), {"by": "lrm", "at_s": 1})
+    crm.observe(100)
+    seen = crm.observe(100 + TIMING.offline_s)
+    assert "n2" in seen.lost - seen.online
+
+
 def test_node_that_a_takeover_has_switched_off_is_lost_until_its_next_heartbeat(crm: CrmBench) -> None:
     crm.put(heartbeat_key("n2"), {DEPARTED: True, SWITCHED_OFF: True})
     crm.put(heartbeat_key("n3"), {DEPARTED: True})
