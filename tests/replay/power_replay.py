@@ -108,7 +108,7 @@ class _FencedCluster(Operator):
                 self._let_master_cut_power()
             case "node_goes_offline":
                 self.sim.cut(VICTIM)
-            case "machine_boots":
+            case "machine_gets_power":
                 self.checker.objections.pop(properties.OPERATOR_KEEPS_OFF, None)
                 self.sim.boot(VICTIM)
             case "node_writes_a_heartbeat":
