@@ -94,6 +94,11 @@ class Variant(TablesWithMeanings):
         """The safety properties that are explored and proved."""
         return (*self.apply_replacements(SAFETY_PROPERTIES), *self.invariants)
 
+    @property
+    def has_own_claims(self) -> bool:
+        """Whether a proof of the variant shows or assumes something else than that of hacore."""
+        return bool(self.meanings or self.invariants or self.replaces)
+
     def apply_replacements(self, own: Iterable[Invariant]) -> list[Invariant]:
         """Return these properties or invariants of hacore, with the variant's in place of those that it replaces."""
         return [self.replaces.get(invariant.name, invariant) for invariant in own]

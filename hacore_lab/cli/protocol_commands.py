@@ -137,6 +137,7 @@ def check(
         from model_check.report import formats
         from model_check.report.github import annotate_unchecked_rows, as_github
         from model_check.report.outcome import worst_verdict
+        from model_check.variant import as_variant
     results = ResultCache(not no_cache, filter(None, (path, before)))  # first, so that it notices each later change
     tables = _open_tables(path)
     old = _open_old_tables(before, tables()) if before else None
@@ -161,7 +162,8 @@ def check(
     if is_json():
         set_answer(formats.as_json(done, about, unchecked))
     else:
-        _print_conclusions(done if quiet and not before else [], tables(), unchecked)
+        is_summarised = (quiet or as_variant(tables()).has_own_claims) and not before
+        _print_conclusions(done if is_summarised else [], tables(), unchecked)
         print_fitted(f"{_format_counts(done)}, {time.monotonic() - begin:.0f} s{ending}")
     _write_picture(svg, done, tables, old)
     if junit:

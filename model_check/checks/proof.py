@@ -20,6 +20,7 @@ from model_check.proof.invariants import INVARIANTS
 from model_check.proof.known_proofs import KnownProofs
 from model_check.proof.summary import describe_obligation
 from model_check.proof.theorem import make_prover
+from model_check.report.claims import describe_proved
 from model_check.report.formats import headline
 from model_check.report.narration import narrate
 from model_check.report.outcome import Check, Figure, Verdict
@@ -59,10 +60,6 @@ def check_proof(
         proof = prove_all(factory, only=proved.missing if proved else None, until_refuted=True, abort=abort)
     variant = as_variant(tables() if tables else TABLES)
     figures: dict[str, Figure] = {"conjuncts": len(INVARIANTS), "properties": len(variant.claims)}
-    if variant.replaces:
-        figures["proved:"] = ", ".join(f"{new.name} in place of {old}" for old, new in variant.replaces.items())
-    if any(meaning.leftovers for meaning in variant.meanings):
-        figures["except for:"] = "leftovers"
     check = summarise_proof(
         proved.complete(proof) if proved else proof,
         "invariants",
@@ -70,6 +67,8 @@ def check_proof(
         figures,
         on_obligation,
     )
+    if check.verdict is Verdict.PASSED and variant.has_own_claims:
+        check = replace(check, sentence="\n".join(describe_proved(variant)))
     return replace(check, group="upgrade", sentence=UPGRADE_SENTENCE) if old else check
 
 

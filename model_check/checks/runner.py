@@ -74,7 +74,7 @@ from model_check.proof.theorem import make_prover
 from model_check.pve.deviations import DEVIATIONS, ProvedHarmless
 from model_check.report.outcome import Check, Verdict, measure
 from model_check.tla.tlc import TlcError, find_jar
-from model_check.variant import Variant, as_variant, list_new_rows
+from model_check.variant import Variant, as_variant, has_own_steps
 
 PROOF = "prove", "invariants"
 MAX_VARIANT_STATES = 50_000_000
@@ -304,8 +304,8 @@ class CheckRun:
         counted = [*TLC_CONFIGS, BENCHMARK_CONFIG] if self.level is Level.LONG else with_one_node
         for config in counted:
             yield Job("tlc", config.name, partial(check_state_count, config, self.tables), config)
-        if list_new_rows(self._loaded) or self._loaded.meanings:
-            return  # the specification describes hacore's steps, so it cannot judge others
+        if has_own_steps(self._loaded):
+            return
         for config in LONG_REFINEMENT_CONFIGS if self.level is Level.LONG else REFINEMENT_CONFIGS:
             yield Job("refine", config.name, partial(check_refinement, config, self.tables), config)
         is_long = self.level is Level.LONG

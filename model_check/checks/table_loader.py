@@ -100,6 +100,9 @@ def _load_python(path: Path) -> Variant | None:
     if len(variants) > 1:
         raise TableFileError(f"{path} defines {len(variants)} variants; put each into a file of its own")
     if variants:
+        for name, value in names.items():
+            if isinstance(value, Meaning) and value not in variants[0].meanings:
+                raise TableFileError(f"{path}: the variant lacks the meaning {name}; add it to meanings=[...]")
         return variants[0]
     if any(isinstance(value, Meaning | Invariant | ModelConfig) for value in names.values()):
         raise TableFileError(f"{path} has meanings, invariants or configurations, but no variant; {VARIANT_SYNTAX}")

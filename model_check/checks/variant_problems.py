@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Action, Fact
+from hacore.core.protocol.tables.crm_table import CHOOSE_CHANGES, WRITE_CHANGES
 from model_check.language.expr import NOW, Duration, LangError, require_truths
 from model_check.models import MODELLED_TABLES, build_cluster_model, declare_cluster
 from model_check.models.configs import EVENTS, LONG_CONFIGS, PROOF_CONFIG, QUICK_CONFIGS, SHUTDOWN_POLICIES
@@ -15,6 +17,7 @@ from model_check.models.fields import DURATION_NAMES, OTHER_DURATIONS, PLANNED_T
 from model_check.models.meaning import LRM_ENDS, NODE_ENDS, Effect
 from model_check.models.properties import NO_NEEDLESS_RESET, REACHABILITY_PROPERTIES, SAFETY_PROPERTIES, Property
 from model_check.proof.invariants import INVARIANTS
+from model_check.proof.invariants.leftovers import LEFTOVER_INVARIANTS
 from model_check.variant import Variant
 
 OUTCOMES = ("(refused)", "(unanswered)", "(lost)", "(late)", "(delayed)", "(timed out)", "(too late)", "(fails)")
@@ -79,7 +82,9 @@ def _find_effect_problems(variant: Variant, effect: Effect, events: Counter[str]
     has_outcomes = isinstance(occasion, Action) and all(
         occasion not in variant[name].actions for name in PLANNED_TABLES
     )
-    if isinstance(occasion, Action):
+    if occasion in (CHOOSE_CHANGES, WRITE_CHANGES):
+        yield f"{occasion} stands for many rows; add an action to the row that you mean, and give that the effect"
+    elif isinstance(occasion, Action):
         yield from _find_unmodelled_use(variant, occasion)
     elif occasion not in (NODE_ENDS, LRM_ENDS, *events):
         yield f"{occasion!r} is neither an action nor one of {', '.join((NODE_ENDS, LRM_ENDS, *events))}"
@@ -90,10 +95,12 @@ def _find_effect_problems(variant: Variant, effect: Effect, events: Counter[str]
 
 
 def _find_field_problems(variant: Variant) -> Iterator[str]:
-    reserved = {NOW, *dir(Cluster), *Cluster.__annotations__, *vars(declare_cluster(PROOF_CONFIG).state())}
+    reserved = {NOW, "vars", *dir(Cluster), *Cluster.__annotations__, *vars(declare_cluster(PROOF_CONFIG).state())}
     for field in (field for meaning in variant.meanings for field in meaning.fields):
-        if not (field.name.isidentifier() and field.name.isascii()) or field.name in reserved:
-            yield f"a field cannot be called {field.name!r}"
+        if not re.fullmatch(r"[a-z][a-z0-9_]+", field.name):
+            yield f"a field cannot be called {field.name!r}; take two or more small letters, digits and underscores"
+        elif field.name in reserved:
+            yield f"a field cannot be called {field.name!r}, because the checker uses that name"
 
 
 def _find_duration_problems(variant: Variant) -> Iterator[str]:
@@ -115,7 +122,7 @@ def _find_duration_problems(variant: Variant) -> Iterator[str]:
 
 
 def _find_invariant_problems(variant: Variant) -> Iterator[str]:
-    taken = {prop.name for prop in (*SAFETY_PROPERTIES, NO_NEEDLESS_RESET, *INVARIANTS)}
+    taken = {prop.name for prop in (*SAFETY_PROPERTIES, NO_NEEDLESS_RESET, *INVARIANTS, *LEFTOVER_INVARIANTS)}
     for name in variant.replaces.keys() - taken:
         known = ", ".join(prop.name for prop in (*SAFETY_PROPERTIES, NO_NEEDLESS_RESET))
         yield f"hacore has no property or invariant {name!r} to replace; its properties are {known}"
@@ -129,8 +136,9 @@ def _find_invariant_problems(variant: Variant) -> Iterator[str]:
 
 
 def _find_formula_problems(invariant: Property, model: ClusterModel) -> Iterator[str]:
+    c = model.state()
     try:
-        require_truths(invariant.formula(model))
+        require_truths(c.evaluate(invariant.formula_in, "an invariant", {}))
     except KeyError as error:
         yield f"invariant {invariant.name}: no parameter begins with {error}; use n, s and m: see {INVARIANTS_PAGE}"
     except (LangError, TypeError, AttributeError) as error:

@@ -31,7 +31,7 @@ from inspect import CO_VARARGS, signature
 from itertools import product
 from operator import is_
 from types import FunctionType
-from typing import Any, TypeAlias
+from typing import Any, NoReturn, TypeAlias
 
 from model_check.language.expr import (
     BOOL,
@@ -160,8 +160,10 @@ class Premise:
         return " >= ".join(" + ".join(part.name for part in side) for side in (self.longer, self.shorter))
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class _Place:
+    """A field that still lacks its index. Python would take it as true, and as unequal to each value."""
+
     context: Context
     name: str
 
@@ -170,6 +172,13 @@ class _Place:
 
     def __setitem__(self, index: Any, value: object) -> None:
         self.context.write(self.name, index if isinstance(index, tuple) else (index,), value)
+
+    def _refuse(self, *_: object) -> NoReturn:
+        letters = ", ".join(domain.name[0].lower() for domain in self.context.model.fields[self.name].domains)
+        raise LangError(f"c.{self.name} needs its index: write c.{self.name}[{letters}]")
+
+    __eq__ = __ne__ = __bool__ = __invert__ = __and__ = __or__ = isin = is_none = _refuse
+    __hash__ = object.__hash__
 
 
 ActionBody: TypeAlias = Callable[..., None]
@@ -203,6 +212,8 @@ class Context:
 
     def symbol(self, name: str) -> Expr:
         """Return the action's parameter of this name."""
+        if name[0] not in self.model.domains:
+            raise LangError(f"the parameter {name} must begin with one of {', '.join(self.model.domains)}")
         if name not in self.params:
             self.params[name] = Expr("param", (name,), Ref(self.model.domains[name[0]]))
         return self.params[name]

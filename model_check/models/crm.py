@@ -135,7 +135,7 @@ def _list_write_outcomes(c: Cluster, plans: Mapping[str, TableSemantics]) -> Ite
 
 def _write(row: Row, actions: Iterable[Action], c: Cluster, m: Expr, is_answered: bool = True) -> None:
     write_plan(c, m, row)
-    perform(c, m, actions)
+    perform(c, m, row, actions)
     c.documents_unchanged[:] = False  # so the store rejects the writes that other CRMs have planned
     c.stale_write = c.stale_write | ~c.token_current[m]
     _clear_plan(c, m)
@@ -155,7 +155,7 @@ def _refuse_write(c: Cluster, m: Expr) -> None:
 def _refuse_write_after_effect(row: Row, effect: Action, c: Cluster, m: Expr) -> None:
     """A device checks no token, so a master that was replaced can still use it."""
     c.when(c.plan[m] == row.id)
-    perform(c, m, [effect])
+    perform(c, m, row, [effect])
     _refuse_write(c, m)
 
 

@@ -87,7 +87,7 @@ def end_node(c: Cluster, n: Expr) -> None:
     c.armed[n] = False
     c.orphaned[n] = False
     c.reset_at[n] = TIMER_OFF
-    c.add_effects(NODE_ENDS, n=n)
+    c.add_effects(NODE_ENDS, {"n": n})
     c.requested_exit[n] = "none"
     c.startable_by_hand[:] = lambda s: c.startable_by_hand[s] & (c.node_of[s] != n)
     _restart_lrm(c, n)
@@ -104,7 +104,7 @@ def _restart_lrm(c: Cluster, n: Expr) -> None:
     c.release_published[n] = False
     forget_jobs(c, n)
     c.nothing_left[n] = False
-    c.add_effects(LRM_ENDS, n=n)
+    c.add_effects(LRM_ENDS, {"n": n})
 
 
 def add_processes(model: ClusterModel) -> None:

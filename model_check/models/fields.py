@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 from hacore.core.protocol.catalog import TABLES
@@ -136,7 +137,8 @@ class ClusterModel(Model):
         for meaning in self.meanings:
             for body, only_with, is_fair in meaning.events:
                 if self._allows(meaning.only_with) and self._allows(only_with):
-                    self.add_action(f"world.{body.__name__}", body, tags=[FAIR] if is_fair else [])
+                    tags = [FAIR] if is_fair else []
+                    self.add_action(f"world.{body.__name__}", partial(_happen, body), tags=tags)
 
     def list_states(self, table: str, *others: str) -> Enum:
         """Return the type of a table's state. It has hacore's states, too, because the formulas name them."""
@@ -158,7 +160,7 @@ class ClusterModel(Model):
     def add_action(self, name: str, body: ActionBody, **more: Any) -> None:
         def add_event(c: Cluster) -> None:
             c.apply(body)
-            c.add_effects(name.removeprefix("world."))
+            c.add_effects(name.removeprefix("world."), dict(c.params))
 
         if not self._only_rows or not self._only_rows.isdisjoint(name.split()):
             super().add_action(name, add_event if name.startswith("world.") else body, **more)
@@ -180,22 +182,32 @@ class Cluster(Context):
     def has(self, event: str) -> bool:
         return self.config.has(event)
 
-    def add_effects(self, occasion: Occasion, outcome: str = "", **bound: Expr) -> None:
-        """Add to this step what the meanings do on an occasion. Parameters that are not bound are the step's own."""
+    def add_effects(self, occasion: Occasion, bound: Mapping[str, Expr], outcome: str = "") -> None:
+        """Add to this step what the meanings do on an occasion, which has the ``bound`` parameters."""
         for effect in self.model.effects.get(occasion, ()):
             if effect.outcome == outcome:
-                names = list_parameters(effect.body)[1:]
-                effect.body(self, *(bound[name] if name in bound else self.symbol(name) for name in names))
+                self.perform(effect.body, f"an effect on {occasion}", bound)
+
+    def perform(self, body: Callable[..., Any], subject: str, bound: Mapping[str, Expr]) -> None:
+        """Add the guards and writes of a meaning's function to this step."""
+        if self._call(body, subject, bound) is not None:
+            raise LangError(f"{subject} returns a value, which would be ignored; write a guard as c.when(...)")
 
     def evaluate(self, formula: Callable[..., Any], subject: str, bound: Mapping[str, Expr]) -> Any:
-        """Return the result of a meaning's function, which may have the bound parameters and no others."""
-        names = list_parameters(formula)[1:]
-        if not set(names) <= bound.keys():
-            raise LangError(f"{subject} can have only the parameters {', '.join(['c', *bound])}")
-        result = formula(self, *(bound[name] for name in names))
+        """Return the result of a meaning's function that is no step."""
+        before = len(self.guards), len(self.updates)
+        result = self._call(formula, subject, bound)
+        if (len(self.guards), len(self.updates)) != before:
+            raise LangError(f"{subject} can neither write a field nor use c.when; return a formula")
         if result is None:
             raise LangError(f"{subject} returns nothing")
         return result
+
+    def _call(self, function: Callable[..., Any], subject: str, bound: Mapping[str, Expr]) -> Any:
+        names = list_parameters(function)[1:]
+        if not set(names) <= bound.keys():
+            raise LangError(f"{subject} can have only the parameters {', '.join(['c', *bound])}")
+        return function(self, *(bound[name] for name in names))
 
     def is_leftover(self, n: Expr, s: Expr) -> Expr:
         """Whether a variant declares all that the node has of the service to be harmless. hacore declares nothing."""
@@ -238,6 +250,11 @@ class Cluster(Context):
     def add_grace(self, is_other: Expr, moment: Expr) -> Expr:
         """The grace period of the first or the other timing after a moment."""
         return self._in_timing(is_other, lambda timing: postpone(moment, timing.grace))
+
+
+def _happen(event: ActionBody, c: Cluster) -> None:
+    bound = {name: c.symbol(name) for name in list_parameters(event)[1:]}
+    c.perform(event, f"the event {event.__name__}", bound)
 
 
 def faults_allowed(c: Cluster, n: Expr) -> Expr:

@@ -193,10 +193,12 @@ def write_plan(c: Cluster, m: Expr, row: Row) -> None:
         c.disarm = row.target
 
 
-def perform(c: Cluster, m: Expr, actions: Iterable[Action]) -> None:
+def perform(c: Cluster, m: Expr, row: Row, actions: Iterable[Action]) -> None:
     """Add what mechanisms do for these actions of a plan. For a service, ``n`` is its node before the row."""
+    subjects = {"m": m, "n": c.plan_node[m], "s": c.plan_service[m]}
+    letters = {"service": "mns", "node": "mn", "disarm": "m"}[row.id.partition(".")[0]]
     for action in actions:
-        c.add_effects(action, m=m, n=c.plan_node[m], s=c.plan_service[m])
+        c.add_effects(action, {letter: subjects[letter] for letter in letters})
 
 
 def _write_service(c: Cluster, row: Row, s: Expr, m: Expr) -> None:

@@ -54,10 +54,10 @@ def _extend_outcomes(c: Cluster, semantics: TableSemantics, action: Action) -> d
     for effect in c.model.effects[action]:
         if effect.outcome:
             outcomes.setdefault(effect.outcome, do_nothing)
-    return {name: partial(_perform, action, name, own) for name, own in outcomes.items()}
+    return {name: partial(_perform, action, name, own, semantics.params) for name, own in outcomes.items()}
 
 
-def _perform(action: Action, name: str, own: ActionBody, c: Cluster, checked: bool = False) -> None:
+def _perform(action: Action, name: str, own: ActionBody, params: str, c: Cluster, *, checked: bool = False) -> None:
     apply_effect(c, own, checked=checked)
     is_success = not name.startswith("(")  # the kinds of a job are outcomes, too
-    c.add_effects(action, "" if is_success else name)
+    c.add_effects(action, {letter: c.symbol(letter) for letter in params}, "" if is_success else name)

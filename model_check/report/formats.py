@@ -15,6 +15,7 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
 from model_check.report.claims import describe_proved
 from model_check.report.outcome import Check, Figure, Step, Verdict, Violation, worst_verdict
+from model_check.variant import as_variant
 
 Metadata: TypeAlias = Mapping[str, Mapping[str, Figure]]
 """Facts about the whole run, by section title: versions, constants ..."""
@@ -35,6 +36,10 @@ VERDICT_KINDS = {
     Verdict.NOT_PROVED: "not proved",
     Verdict.BROKEN: "could not be carried out",
 }
+INTERLOCK_PROVED = (
+    "Proved of the interlock alone, whatever masters and LRMs ask of it: no service runs or writes twice."
+)
+INTERLOCK_WITHOUT_MEANINGS = "The interlock was proved without your meanings, and permits no start on their evidence."
 CYCLE_HEADING = "then these steps repeat for ever:"
 """Line above the steps of a cycle."""
 MAX_NAME_WIDTH = 52
@@ -61,11 +66,11 @@ def format_summary(checks: Sequence[Check], tables: Mapping[str, Table] = TABLES
         lines += describe_proved(tables)
         lines += ["The proof rests on assumptions, which `hacore protocol prove --quiet` lists."]
     if any((check.group, check.name) == ("prove", "interlock") for check in checks):
-        lines += [
-            "Proved of the interlock alone, whatever masters and LRMs ask of it: no service runs or writes twice."
-        ]
+        lines += [INTERLOCK_WITHOUT_MEANINGS if as_variant(tables).meanings else INTERLOCK_PROVED]
     if counts := [int(check.figures["distinct states"]) for check in checks if check.group == "explore"]:
         lines += [f"No property is violated in the {sum(counts):,} states of {len(counts)} small configurations."]
+    if idle := sum(int(check.figures.get("unexplored new rows", 0)) for check in checks):
+        lines += [f"New rows that fire in none of them: {idle}. Without --quick, each new row must fire."]
     if properties := [check.name for check in checks if check.group == "liveness"]:
         lines += [f"In small configurations, every fair run makes progress: {', '.join(properties)}."]
     return "".join(f"{line}\n" for line in lines)

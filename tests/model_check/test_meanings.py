@@ -82,11 +82,15 @@ def make_noting_meaning(*occasions: object, **options: object) -> Meaning:
 
 @pytest.mark.slow
 @pytest.mark.once
-def test_reservation_is_proved_under_the_name_of_its_own_property() -> None:
-    answer = run_protocol("check", "--quick", "--quiet", "--tables", ROOT / "docs/examples/reservation.py")
+def test_reservation_is_proved_under_the_name_of_its_own_property(tmp_path: Path) -> None:
+    junit, html = tmp_path / "report.xml", tmp_path / "report.html"
+    path = ROOT / "docs/examples/reservation.py"
+    answer = run_protocol("check", "--quick", "--tables", path, "--junit", junit, "--html", html)
     assert answer.exit_code == 0, answer.output
-    assert "OneWriter, in place of SingleOwner" in answer.output
-    assert "No service runs on two nodes" not in answer.output
+    for report in (answer.output, junit.read_text(), html.read_text()):
+        assert "OneWriter, in place of SingleOwner" in report
+        assert "A disk accepts only the writes of nodes" in report
+        assert "No service runs on two nodes" not in report
 
 
 @pytest.mark.thorough
@@ -155,6 +159,16 @@ def test_result_names_each_property_that_is_weaker_than_hacores(tmp_path: Path) 
     weakened = {line.split()[1].rstrip(",") for line in lines if "except for leftovers" in line}
     assert weakened == {"FenceBeforeRecover", "NodeGuarded", "OnePlace", "NoLateWrite"}
     assert "  - wait_s >= lease_s" in lines
+
+
+def test_replacement_of_a_property_that_is_only_explored_is_not_called_proved() -> None:
+    replaces = {
+        name: Invariant(f"My{name}", "It is so.", lambda c, n: c.armed[n]) for name in ("NoNeedlessReset", "Shield")
+    }
+    assert list(describe_proved(Variant(replaces=replaces)))[-2:] == [
+        "  - MyShield, in place of Shield: It is so.",
+        "Left to the explorations: MyNoNeedlessReset, in place of NoNeedlessReset: It is so.",
+    ]
 
 
 # ----------------------------------------------------------------------------------------------- facts and effects
@@ -272,8 +286,8 @@ MISTAKES = {
     'KEYS.flag("runs", "n", "")': "there is already a field runs",
     'KEYS.flag("when", "n", "")': "a field cannot be called 'when'",
     'KEYS.flag("my key", "n", "")': "a field cannot be called 'my key'",
-    'KEYS.flag("x", "The node has it.", "n")': "write a letter per index",
-    'KEYS.reference("x", "n", "", to="node")': "write a letter per index",
+    'KEYS.flag("mine", "The node has it.", "n")': "write a letter per index",
+    'KEYS.reference("mine", "n", "", to="node")': "write a letter per index",
     'KEYS.timer("end", "n", "", "lease_s")': "'lease_s' is neither a Duration nor one of watchdog_s",
     'KEYS.timer("end", "n", "", Duration("reset_s", 1))': "there are two durations reset_s",
     'KEYS.timer("end", "n", "", Duration("a_s", 0.5))': "a whole number of ticks",
@@ -295,6 +309,19 @@ MISTAKES = {
     "KEYS.event()(node_registers_key)": "there are two events node_registers_key",
     'KEYS.event(only_with="storm")(remove_key)': "only_with='storm' is no event",
     "KEYS.event(remove_key)": "takes 1 positional argument",
+    "KEYS.on(RENEW_LOCK)(lambda c, node: None)": "an effect on RENEW_LOCK can have only the parameters c, n",
+    "KEYS.on(FREE_LOCK)(lambda c, s: None)": "an effect on FREE_LOCK can have only the parameters c, m, n",
+    'KEYS.on("crm_dies")(lambda c, n: None)': "an effect on crm_dies can have only the parameters c, m",
+    "KEYS.on(WRITE_CHANGES)(lambda c: None)": "WRITE_CHANGES stands for many rows",
+    "KEYS.on(RENEW_LOCK)(lambda c, n: c.armed[n])": "returns a value, which would be ignored",
+    "KEYS.event()(lambda c, n: c.armed[n])": "returns a value, which would be ignored",
+    "KEYS.event()(lambda c, host: None)": "the parameter host must begin with one of n, k",
+    "KEYS.facts[0] = PREEMPTED, lambda c, s: c.when(c.registered[s]) or True": "nor use c.when",
+    "KEYS.facts[0] = PREEMPTED, lambda c: c.state == 'fence'": r"c.state needs its index: write c.state\[s\]",
+    "KEYS.facts[0] = PREEMPTED, lambda c: c.state != 'fence'": "c.state needs its index",
+    'KEYS.flag("Node", "n", "")': "a field cannot be called 'Node'",
+    'OTHER = Meaning("")': "the variant lacks the meaning OTHER",
+    "REPLACES['AckOnce'] = Invariant('SourceLeftEmpty', '', writes)": "already an invariant SourceLeftEmpty",
     "REPLACES = {}": "say what holds instead",
     "REPLACES['OneOwner'] = Invariant('Mine', '', writes)": "no property or invariant 'OneOwner' to replace",
 }
@@ -305,6 +332,8 @@ def test_mistake_in_a_meaning_is_named(code: str, message: str, tmp_path: Path) 
     imports = (
         "from hacore.core.protocol.tables import FENCED\n"
         "from hacore.core.protocol.tables.lrm_table import RENEW_LOCK\n"
+        "from hacore.core.protocol.tables.crm_table import WRITE_CHANGES\n"
+        "from hacore.core.protocol.tables.node_table import FREE_LOCK\n"
         "from hacore.core.protocol.tables.part_table import START_PART\n"
         "from model_check.variant import Duration\n"
         "REPLACES = {'SingleOwner': ONE_WRITER}\n"

@@ -3,15 +3,32 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
+from hacore.core.protocol.tables.crm_table import WRITE_CHANGES
 from hacore_lab.diagrams.render import markdown_table
+from model_check.checks.variant_problems import OUTCOMES
 from model_check.declarations import DECLARATIONS, Declaration, Irrelevant, Safeguard
 from model_check.language.expr import Enum
-from model_check.models import declare_cluster
-from model_check.models.configs import EVENTS, PROOF_CONFIG
+from model_check.language.model import Action
+from model_check.models import build_semantics, declare_cluster
+from model_check.models.configs import EVENTS, PROOF_CONFIG, SHUTDOWN_POLICIES
 from model_check.models.properties import REACHABILITY_PROPERTIES
+from model_check.proof.theorem import build_model
 
 MAX_VALUES_SHOWN = 12
+
+
+def _format_signature(step: Action) -> str:
+    return f"{step.name.removeprefix('world.')}({', '.join(['c', *(param.args[0] for param in step.params)])})"
+
+
+def _list_outcomes() -> Iterator[tuple[str, str]]:
+    c = declare_cluster(replace(PROOF_CONFIG, policy=SHUTDOWN_POLICIES[0])).state()
+    for semantics in build_semantics(c).values():
+        for action in sorted(semantics.effects.keys() - {WRITE_CHANGES}, key=str):
+            if outcomes := [f"`{name}`" for name in semantics.list_outcomes(action) if name in OUTCOMES]:
+                yield f"`{action}`", ", ".join(outcomes)
 
 
 def model_page() -> Iterator[str]:
@@ -21,6 +38,12 @@ def model_page() -> Iterator[str]:
     yield from ("## What a configuration can reach", "")
     reachable = ((f"`{name}`", prop.sentence) for name, prop in REACHABILITY_PROPERTIES.items())
     yield from markdown_table(("name", "meaning"), reachable)
+    yield from ("## Occasions", "")
+    yield "A [meaning](../../model_check/README.md#meanings) can extend these steps of the environment, by their names:"
+    steps = [action for action in build_model().actions if not action.row]
+    yield from ("", ", ".join(f"`{_format_signature(step)}`" for step in steps) + ".", "")
+    yield from ("It can extend each action of a table, too. These have further outcomes than their success:", "")
+    yield from markdown_table(("action", "outcomes"), _list_outcomes())
     yield from ("## Fields", "")
     rows = []
     for field in declare_cluster(PROOF_CONFIG).fields.values():
