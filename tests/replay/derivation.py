@@ -21,6 +21,7 @@ from tests.replay.interlock_replay import list_interlock_replays
 from tests.replay.job_replay import JobReplay
 from tests.replay.model_steps import ModelStep, parse_step
 from tests.replay.multiplexer_replay import MultiplexerReplay
+from tests.replay.pair_replay import PairReplay, TurnReplay
 from tests.replay.part_replay import PartReplay
 from tests.replay.power_replay import PowerReplay
 from tests.replay.replays import Replay, RunHistory
@@ -60,6 +61,8 @@ REPLAYS_BY_MODEL: Mapping[str, Callable[[WrongProtocol, Tables, Sequence[ModelSt
     "worker": lambda _, tables, steps: [JobReplay(tables, steps)],
     "holds": lambda _, tables, steps: [HoldReplay(tables, steps)],
     "parts": lambda _, tables, steps: [PartReplay(tables, steps)],
+    "takeover": lambda _, tables, steps: [PairReplay(tables, steps)],
+    "turns": lambda _, tables, steps: [TurnReplay(tables, steps)],
     "replica": lambda _, tables, steps: [ReplicaReplay(tables, steps)],
     "second copy": lambda _, tables, steps: list_copy_replays(tables, steps),
 }

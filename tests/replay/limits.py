@@ -11,8 +11,6 @@ from model_check.wrong_protocols.wrong_protocol import WrongProtocol
 from tests.replay.derivation import name_model
 
 MODELS_WITHOUT_REPLAY = {
-    "takeover": "No replay is written for this model. The simulator has random runs of pairs instead.",
-    "turns": "No replay is written for this model. The simulator has random runs of pairs instead.",
     "rounds": "The counterexample is a path through rows whose facts have any values. It has no faults to inject.",
     "outlets": "A simulated fence device has one outlet, and the fault is in no table.",
     "pmxcfs": "The simulator's store is no pmxcfs, and the fault is in no table.",
@@ -128,6 +126,33 @@ _NAMES_BY_REASON = {
     ),
     "A real worker forgets a group that has ended, so its next job begins with parts that are unknown.": (
         "part.stopped.no_answer: left out",
+    ),
+    "A real machine that returns asks its peer, finds that it has continued alone, and rejoins.": (
+        "takeover.watching.alone: left out",
+    ),
+    "`hacore cluster recover` refuses before it runs the table, because the peer's device reports on.": (
+        "takeover.alone.resume: if always",
+        "takeover.recovering.decide: if STEP_DONE",
+    ),
+    "The run needs a member that has never been current. The simulated pair works at first.": (
+        "takeover.recovering.decide: if OTHERS_OFF",
+    ),
+    "A real machine leaves only at the end of its shutdown, so it is off before its note or its member does harm.": (
+        "takeover.leaving.forget: does COPY_DATA",
+        "takeover.forgotten.continue: if always",
+        "takeover.watching.maybe_old: left out",
+    ),
+    "After the failed hold, no forced member answers, so a real daemon confirms nothing.": (
+        "takeover.held.continue: if always",
+    ),
+    "A real daemon queries the devices only for a row that tests PEER_OVERDUE, so they never seem to answer.": (
+        "takeover.suspecting.hold: if DEVICE_ANSWERS & ~DEVICE_REPORTS_OFF",
+    ),
+    "After the failed power-off, STEP_DONE is false, so a real daemon ends its attempt in the next row.": (
+        "takeover.switched.failed: leads to held, does not end the round",
+    ),
+    "The member of a healthy pair confirms each call, so a real daemon takes an earlier row.": (
+        "takeover.watching.suspect: if MEMBER_WORKS & TAKEOVER_ARMED",
     ),
     "The real code counts the day from the power cut, so the same cut never allows a second power-on.": (
         "power.off.switch_on: does RECORD_POWER_ON",
