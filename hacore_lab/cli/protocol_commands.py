@@ -137,7 +137,6 @@ def check(
         from model_check.report import formats
         from model_check.report.github import annotate_unchecked_rows, as_github
         from model_check.report.outcome import worst_verdict
-        from model_check.variant import as_variant
     results = ResultCache(not no_cache, filter(None, (path, before)))  # first, so that it notices each later change
     tables = _open_tables(path)
     old = _open_old_tables(before, tables()) if before else None
@@ -162,8 +161,7 @@ def check(
     if is_json():
         set_answer(formats.as_json(done, about, unchecked))
     else:
-        is_summarised = (quiet or as_variant(tables()).has_own_claims) and not before
-        _print_conclusions(done if is_summarised else [], tables(), unchecked)
+        _print_conclusions([] if before else done, tables(), unchecked, quiet=quiet)
         print_fitted(f"{_format_counts(done)}, {time.monotonic() - begin:.0f} s{ending}")
     _write_picture(svg, done, tables, old)
     if junit:
@@ -227,12 +225,18 @@ def _print_check(result: Check) -> None:
     print_fitted(f"{format_check(result)}\n{format_problem(shown)}".strip())
 
 
-def _print_conclusions(checks: list[Check], tables: Mapping[str, Table], unchecked_rows: list[str]) -> None:
-    """Print what the checks have shown, unless none of it concerns the edit, and the rows that they do not cover."""
+def _print_conclusions(
+    checks: list[Check], tables: Mapping[str, Table], unchecked_rows: list[str], *, quiet: bool
+) -> None:
+    """Print the rows that the checks do not cover, and what they have shown, unless none of it concerns the edit.
+
+    Without ``quiet``, each check has had its line, so only a variant's own claims need the summary.
+    """
     from model_check.checks.unchecked_rows import is_wholly_unchecked
     from model_check.report.formats import describe_unchecked_row, format_summary
+    from model_check.variant import as_variant
 
-    if not is_wholly_unchecked(tables, unchecked_rows):
+    if (quiet or as_variant(tables).has_own_claims) and not is_wholly_unchecked(tables, unchecked_rows):
         click.echo(fit_lines(format_summary(checks, tables)), nl=False)
     for row in unchecked_rows:
         print_fitted(describe_unchecked_row(row))

@@ -5,6 +5,9 @@ a pause of any length between them. A real transaction writes the changes of all
 one by one in any order that the tables allow, which only adds states. One order is enforced, because the transaction
 guarantees it: a node's fencing lock is freed only after the services that depend on it have left state ``fence``.
 The proof does without that order, because a variant of the tables may keep a service in that state.
+
+The model also lets an operator move a service by hand until the arming is written, and takes the service back on a later
+read. The real master does both on one read, so the assumption *Moves by hand* ends such moves at the operator's command.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ def test_first_counterexample_is_explained_and_ends_the_check() -> None:
         "CHANGED: the guard of service.fence.fenced is NODE_LOST instead of FENCED",
         "so it runs twice",
         "state[service] The service's state in its record.",
-        " 3 checks, ",
+        " 4 checks, ",
         "add --svg counterexample.svg",
     ):
         assert text.count(part) == 1, part
