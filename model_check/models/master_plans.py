@@ -6,8 +6,8 @@ one by one in any order that the tables allow, which only adds states. One order
 guarantees it: a node's fencing lock is freed only after the services that depend on it have left state ``fence``.
 The proof does without that order, because a variant of the tables may keep a service in that state.
 
-The model also lets an operator move a service by hand until the arming is written, and takes the service back on a later
-read. The real master does both on one read, so the assumption *Moves by hand* ends such moves at the operator's command.
+One exception: the model allows a move by hand until the arming is written, and takes the service back on a later read.
+The real master does both on one read. So the assumption *Moves by hand* ends such moves with the operator's command.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from tests.support.repository import ROOT
 DECLARED = [value for value in vars(properties).values() if isinstance(value, PropertyDeclaration)]
 SENTENCES = dict(DECLARED)
 SPEC_ONLY = {"TypeOK", "CoreInit", "CoreNext", "Safety", "Inductive"}
-"""Properties of the specification itself: its types, the conjunctions for its induction, and that it refines the core."""
+"""Properties of the specification itself: its types, its inductive invariant, and that it refines the core."""
 
 
 def test_no_two_properties_share_a_name_or_a_sentence() -> None:
