@@ -42,7 +42,9 @@ def format_effects(
     edits: Sequence[Mutant], simulated: Mapping[str, SimulatedEdit], checked: Mapping[str, CheckedEdit]
 ) -> Iterator[str]:
     """Yield a table in Markdown: the effects of the edits of each table, and the two kinds of wrong verdicts."""
-    columns = ("edits", *Effect, "harmful, but passed", "harmless, but refused")
+    columns = ["edits", *Effect, "harmful, but passed"]
+    if any(simulated[name].effect is Effect.HARMLESS for name in checked):
+        columns.append("harmless, but refused")
     counts = defaultdict[str, Counter[str]](Counter)
     totals = {name: Counter[str]() for name in ("changed rows", "added rows", "all")}
     for edit in edits:
@@ -90,6 +92,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     checked = check_edits(harmful if options.only_harmful else harmful + harmless, directory)
     print("", *format_effects(edits, simulated, checked), sep="\n")
     print("", *format_verdicts(simulated, [*checked.values()]), "", HARMLESS_NOTE, sep="\n")
+    for edit in harmful:
+        if (result := checked[edit.name]).refusal is Refusal.OTHER:
+            print(f"\nOnly `{result.check}` refuses a harmful edit: {edit.name}\n  {simulated[edit.name].detail}")
     passed = [edit for edit in harmful if not checked[edit.name].refusal]
     for edit in passed:
         print(f"\nThe check passes a harmful edit: {edit.name}\n  {simulated[edit.name].detail}")
