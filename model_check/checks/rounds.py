@@ -20,11 +20,9 @@ from hacore.core.protocol.tables import crm_table as crm
 from hacore.core.protocol.tables import lrm_table as lrm
 from hacore.core.protocol.tables import takeover_table as takeover
 from hacore.core.protocol.tables import watchdog_table as watchdog
+from model_check.checks.row_runs import describe_run, find_path
 from model_check.proof.lint import guard_to_z3, list_firing_cases
-from model_check.report.changed_rows import find_effective_changes, mark_steps
-from model_check.report.lanes import assign_lanes
-from model_check.report.narration import ACTORS, CONSEQUENCES
-from model_check.report.outcome import Check, Step, Verdict, Violation
+from model_check.report.outcome import Check, Verdict
 
 ANSWERS = (GRANTED, lrm.ACCEPTED, lrm.NOTHING_LEFT, takeover.STEP_DONE)
 """The facts that refer to the last action. Each action of a cycle may get another answer."""
@@ -76,11 +74,11 @@ def check_rounds(tables: Mapping[str, Table]) -> Check:
     check = Check("prove", "rounds", sentence, figures={"tables": len(with_rounds)})
     for table in with_rounds:
         if row := _find_missing_end(table):
-            run = _describe_run(ROUNDS_END, [*_find_path(table, row.state), row], [], tables)
+            run = describe_run(ROUNDS_END, [*find_path(table, row.state), row], [], tables)
             return check.judge(Verdict.LIVENESS, f"{ROUNDS_END.name} does not hold: {row.id} must end the round", run)
         for prop, rows, premise in _list_searches(table):
             if cycle := _find_cycle(table, rows, premise):
-                run = _describe_run(prop, _find_path(table, cycle[0].state), cycle, tables)
+                run = describe_run(prop, find_path(table, cycle[0].state), cycle, tables)
                 return check.judge(Verdict.LIVENESS, f"{prop.name} does not hold", run)
     return check
 
@@ -144,31 +142,3 @@ def _extract_cycle(next_rows: Mapping[str, Row]) -> list[Row]:
         path.append(row)
         row = next_rows[row.target]
     return path[path.index(row) :]
-
-
-def _find_path(table: Table, state: str) -> list[Row]:
-    """Return the fewest rows that lead from the first state to this one; none if it is unreachable."""
-    paths: dict[str, list[Row]] = {table.initial: []}
-    queue = [table.initial]
-    for reached in queue:
-        for row in table.by_state[reached]:
-            if row.target not in paths:
-                paths[row.target] = [*paths[reached], row]
-                queue.append(row.target)
-    return paths.get(state, [])
-
-
-def _describe_run(
-    prop: PropertyDeclaration, path: Sequence[Row], cycle: Sequence[Row], tables: Mapping[str, Table]
-) -> Violation:
-    binding = {"n": 0, "m": 0}
-    changes = find_effective_changes(tables)
-    steps = []
-    for number, row in enumerate((*path, *cycle), 1):
-        actor = ACTORS[row.id.partition(".")[0]].format_map(binding)
-        sentence = f"{actor} goes from state {row.state} to {row.target}, by the guard {row.guard}."
-        if row.id in changes:
-            sentence += f" CHANGED: {row.id}: {changes[row.id]}."
-        steps.append(assign_lanes(Step(number, row.id, row.id, {}, sentence, fired=(row.id,)), binding, tables))
-    marked = tuple(mark_steps(steps, tables, None))
-    return Violation(*prop, marked[: len(path)], marked[len(path) :], consequence=CONSEQUENCES[prop.name])

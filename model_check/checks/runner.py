@@ -32,6 +32,7 @@ from model_check.checks.liveness import check_liveness, digest_liveness_model, m
 from model_check.checks.proof import check_proof, search_violation
 from model_check.checks.pve_deviations import check_deviation
 from model_check.checks.reachability import check_reachability
+from model_check.checks.requests import check_requests
 from model_check.checks.rounds import check_rounds
 from model_check.checks.safeguards import check_safeguards
 from model_check.checks.safety import build_checked_model, explore_config
@@ -278,6 +279,7 @@ class CheckRun:
         def check_explorations() -> Check:
             return interlock.check_interlock_reachability([*map(self._finish, explorations)], self._loaded)
 
+        yield Job("prove", "requests", partial(check_requests, self._loaded))
         yield from explorations
         yield Job("reachability", "interlock", check_explorations)
         for name, prove, make in (

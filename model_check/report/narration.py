@@ -175,6 +175,7 @@ CONSEQUENCES = {
         "The daemon repeats its work without a pause, and takes no new requests. An LRM that writes no heartbeat "
         "counts as lost, so no search for a second copy waits for its node."
     ),
+    properties.ONLY_ON_REQUEST.name: "A healthy node can be reset, or lose its services.",
     properties.EXITS_ON_REQUEST.name: "An update or a shutdown hangs until the init system kills the daemon.",
     properties.NO_DEADLOCK.name: "No daemon can take another step, so no service is started or recovered any more.",
 }

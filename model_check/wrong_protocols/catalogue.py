@@ -30,7 +30,9 @@ from hacore.core.protocol.tables import (
     watchdog_table,
     worker_table,
 )
+from hacore.interlock import lease_table
 from model_check.checks import table_models
+from model_check.checks.requests import check_requests
 from model_check.checks.rounds import check_rounds
 from model_check.checks.table_models import SeparateModel
 from model_check.language.model import Model
@@ -652,6 +654,13 @@ NODE_TABLES = (
     ),
 )
 
+REQUESTS = row_changes(
+    RowCheck("requests", check_requests),
+    "The interlock opens the watchdog although the LRM has asked for something else.",
+    "OnlyOnRequest",
+    change_row("lease.clear.open", guard=~lease_table.CLOSE_ASKED),
+)
+
 ROUND_CHECK = RowCheck("rounds", check_rounds)
 ROUNDS = row_changes(
     ROUND_CHECK,
@@ -810,6 +819,7 @@ WRONG_PROTOCOLS = (
     *LIVENESS,
     *MULTIPLEXER,
     *NODE_TABLES,
+    *REQUESTS,
     *ROUNDS,
     *REPLICAS,
     *PAIRS,

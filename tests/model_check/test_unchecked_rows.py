@@ -22,7 +22,7 @@ from tests.support.protocol_command import run_protocol
 
 NOTE = local_action("NOTE", "Write a line to the log.")
 COPY = TABLES["copy"]
-FIRST, SECOND = COPY.by_id["copy.searching.found"], COPY.by_id["copy.found.unmanaged"]
+FIRST, SECOND = COPY.by_id["copy.found.unmanaged"], COPY.by_id["copy.searching.found"]
 
 
 def add_note(row: Row) -> Row:
@@ -52,12 +52,12 @@ def test_row_is_unchecked_only_if_no_model_differs_without_its_change(cache: str
     def find(tables: Mapping[str, Table]) -> list[str]:
         return list_unchecked(tables, tmp_path, "second copy", "gate", use_cache=cache != "off")
 
-    stricter = COPY.copy_row(SECOND.id, guard=SECOND.guard | local_fact("PAUSED", "Searches are paused."))
+    eager = COPY.copy_row(SECOND.id, guard=SECOND.guard | local_fact("SUSPECTED", "A copy may run."))
     if cache == "warm":
         assert find(TABLES) == []
     assert find(replace_rows({FIRST.id: add_note(FIRST)})) == [FIRST.id]
-    assert find(replace_rows({FIRST.id: add_note(FIRST), SECOND.id: stricter})) == [FIRST.id]
-    assert find(replace_rows({SECOND.id: stricter})) == []
+    assert find(replace_rows({FIRST.id: add_note(FIRST), SECOND.id: eager})) == [FIRST.id]
+    assert find(replace_rows({SECOND.id: eager})) == []
     assert find(change_row(FIRST.id, why="A comment.")) == []
 
 

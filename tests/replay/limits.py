@@ -11,7 +11,10 @@ from model_check.wrong_protocols.wrong_protocol import WrongProtocol
 from tests.replay.derivation import name_model
 
 MODELS_WITHOUT_REPLAY = {
-    "rounds": "The counterexample is a path through rows whose facts have any values. It has no faults to inject.",
+    **dict.fromkeys(
+        ("rounds", "requests"),
+        "The counterexample is a path through rows whose facts have any values. It has no faults to inject.",
+    ),
     "outlets": "A simulated fence device has one outlet, and the fault is in no table.",
     "pmxcfs": "The simulator's store is no pmxcfs, and the fault is in no table.",
     "pmxcfs restarts": "The simulator's store is no pmxcfs, and the fault is in no table.",

@@ -288,6 +288,10 @@ ROUNDS_END = PropertyDeclaration(
 EXITS_ON_REQUEST = PropertyDeclaration(
     "ExitsOnRequest", "A CRM exits on request, and so does an LRM that must restart while it guards nothing."
 )
+ONLY_ON_REQUEST = PropertyDeclaration(
+    "OnlyOnRequest",
+    "The interlock calls the watchdog, kills services and writes a lock only when a daemon asks for that.",
+)
 MOVES_PAUSE = PropertyDeclaration(
     "MovesPause",
     "A service that starts on no node is tried once on each, and then again after longer and longer pauses.",

@@ -50,7 +50,9 @@ class GuestFaults(Workload):
         if not (record and source and source.powered and target.powered and source.can_reach(target)):
             return ""
         is_excluded = target.name in {record["node"], *record.get("released_by", ())}
-        has_remains = source.has_remains(sid) or sid in source.pending_writes | services.cached_writes[source.name]
+        has_remains = source.has_remains(sid) or any(
+            sid in node.pending_writes | services.cached_writes[node.name] for node in self.nodes.values()
+        )
         if is_excluded or has_remains or not services.move(source.name, sid):
             return ""
         services.owners[sid] = target.name
