@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.properties import EXITS_ON_REQUEST, ROUNDS_END
+from hacore.core.protocol.properties import EXITS_ON_REQUEST, ONLY_ON_REQUEST, ROUNDS_END
 from hacore.core.protocol.table import Fact
 from hacore.core.protocol.tables import crm_table, lrm_table
 from model_check.checks.table_models import PMXCFS_MODEL, RESTARTS_MODEL, TABLE_MODELS, SeparateModel
@@ -25,7 +25,8 @@ PROVED = [wrong for wrong in WRONG_PROTOCOLS if isinstance(wrong.config, Separat
 
 def test_each_property_has_a_wrong_protocol() -> None:
     claimed = {prop.name for prop in (*SAFETY_PROPERTIES, NO_NEEDLESS_RESET)}
-    claimed |= {ROUNDS_END.name, EXITS_ON_REQUEST.name, *(prop.name for prop in DEFAULT_PROPERTIES)}
+    claimed |= {prop.name for prop in (ROUNDS_END, EXITS_ON_REQUEST, ONLY_ON_REQUEST)}
+    claimed |= {prop.name for prop in DEFAULT_PROPERTIES}
     for model in (*TABLE_MODELS, PMXCFS_MODEL, RESTARTS_MODEL):
         claimed |= model.build(TABLES).invariants.keys()
     claimed |= build_hold_model(EXPLORED_HOLDS, TABLES).invariants.keys()
