@@ -41,7 +41,7 @@ FIELDS = (
         PART,
     ),
     flag("restorable", "A repair restarts the part alone, as it does an address.", PART),
-    flag("orphaned", "The task was begun by an earlier LRM, so its result is lost.", PART),
+    flag("inherited", "The task was begun by an earlier LRM, so its result is lost.", PART),
     flag("unconfirmed", "History: no monitor has found the part running since its last action or failure.", PART),
     flag("overlaps", "An action has begun while the part had another one."),
     flag("wrong_order", "An action has begun without a request, or too early."),
@@ -95,7 +95,7 @@ def _is_up(c: Context, p: Expr) -> Expr:
 
 def _is_known_to_run(c: Context, p: Expr) -> Expr:
     """Whether the part runs for all that this LRM has seen, whichever state it has. A new LRM has only the record."""
-    return c.record[p] & ~c.unconfirmed[p] & ((c.task[p] == "none") | c.orphaned[p])
+    return c.record[p] & ~c.unconfirmed[p] & ((c.task[p] == "none") | c.inherited[p])
 
 
 def _is_down(c: Context, p: Expr) -> Expr:
@@ -112,7 +112,7 @@ def build_semantics(c: Context) -> TableSemantics:
     event = c.event[p].isin
 
     def begin(task: str, c: Context, p: Expr) -> None:
-        c.when(~c.orphaned[p])
+        c.when(~c.inherited[p])
         c.task[p] = task
         c.overlaps = c.task[p] != "none"
 
@@ -187,9 +187,9 @@ def _add_environment(model: Model) -> None:
         c.when(c.task[p] == task, _awaits_result(c))
         c.task[p] = "none"
         event = "failed" if (task, result) == ("stop", "refused") else result
-        c.event[p] = ite(c.orphaned[p], c.event[p], event)
-        c.unconfirmed[p] = ~c.orphaned[p] & _is_needed(p)
-        c.orphaned[p] = False
+        c.event[p] = ite(c.inherited[p], c.event[p], event)
+        c.unconfirmed[p] = ~c.inherited[p] & _is_needed(p)
+        c.inherited[p] = False
         if result != "refused":
             c.record[p] = c.may_hide[p] = (task, result) != ("stop", "done")
         if runs is not None:
@@ -204,7 +204,7 @@ def _add_environment(model: Model) -> None:
 
     def lrm_forgets(c: Context) -> None:
         c.part[:], c.event[:] = "unknown", "none"
-        c.orphaned[:] = lambda p: c.task[p] != "none"
+        c.inherited[:] = lambda p: c.task[p] != "none"
         c.unconfirmed[:] = False
 
     def worker_requests(request: str, c: Context) -> None:

@@ -110,9 +110,9 @@ OPEN_FACTS = {
         lrm.WATCHDOG_DEFECT worker.BUSY worker.OPERATION_RUNS worker.URGENT worker.RECOVERED
         service.CLEANUP_FAILED""",
     "Any start may be withheld, and any member of a group may fail.": """
-        worker.START_WITHHELD worker.KNOWN_DOWN worker.MEMBER_FAILED part.STOPS_ONLY""",
+        worker.START_WITHHELD worker.KNOWN_DOWN worker.MEMBER_FAILED""",
     "The note only prevents a repetition.": """
-        service.BLOCKED_REPORTED service.START_RECORDED service.STOP_TRIED part.TRIED""",
+        service.BLOCKED_REPORTED service.START_RECORDED service.STOP_TRIED""",
     "Neither the reason for the state new nor the end of a release matters for safety.": """
         service.ARRIVED service.RELEASE_OUTDATED""",
     "A copy that was found is only reported; RUNS_NOWHERE_ELSE holds the start back.": "service.FOUND_ELSEWHERE",
@@ -138,8 +138,9 @@ UNCOMPARED_FIELDS = {
         request restorable""",
     "Each formula gets the real durations of its node instead.": "other_timing other_lifetime late_other_lifetime",
     "No daemon can observe the field.": """
-        pending_write stray_start startable_by_hand stale_write holder unmanaged_copy may_hide""",
-    "Only weakened rows, or the environment, set the field.": "released_early registered",
+        pending_write stray_start startable_by_hand stale_write holder unmanaged_copy may_hide
+        unconfirmed inherited""",
+    "Only weakened rows, or the environment, set the field.": "released_early registered overlaps",
 }
 """By reason: the fields for which no write of the model is compared with a real value."""
 

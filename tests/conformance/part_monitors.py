@@ -24,7 +24,7 @@ from tests.conformance.monitor import ModelRun
 
 ANSWERS = {"running": "running", "starting": "starting", "stopped": "absent", "broken": "broken", "unknown": "unclear"}
 """The model's event, by the state that a monitor has found."""
-REQUESTS = {None: "none", PartsRequest.RUN: "run", PartsRequest.STOP_FAILED: "run", PartsRequest.END: "end"}
+REQUESTS = {None: "none", PartsRequest.RUN: "run", PartsRequest.STOP_FAILED: "clear", PartsRequest.END: "end"}
 
 
 class PartTruth(NamedTuple):
